@@ -10,6 +10,7 @@ const MAX_HEADERS: usize = 1_024;
 mod config;
 mod cores;
 mod engine;
+mod http1;
 mod json;
 mod layers;
 pub mod secrets;
@@ -26,8 +27,8 @@ pub use engine::{
     Answering, ApplyError, Body, BodyError, Engine, ExchangeError, GATEWAY_VERSION, Pool,
     RouteTable, Sent,
 };
-pub use layers::LOG_TARGET;
-pub use server::{BindError, Drained, Handler, Port, Server, TlsSettings, listen};
+pub use layers::{LOG_TARGET, RevokeError};
+pub use server::{BindError, Drained, Handler, Incoming, Port, Server, TlsSettings, listen};
 pub use statistics::{
     BackendStatistics, EndpointStatistics, MAX_SERIES, NO_ROUTE, OTHER, Statistics,
     StatisticsSnapshot, new_sketch,

@@ -8,7 +8,6 @@ pub(crate) use reload::{naming, serve_file};
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -42,8 +41,6 @@ const GOODBYE_WITHIN: Duration = Duration::from_secs(3);
 /// Statistics, farewell and a last attempt.
 const FOLLOWER_WITHIN: Duration = Duration::from_secs(8);
 const GOSSIP_LEAVE_WITHIN: Duration = Duration::from_secs(1);
-/// From this feature level on a leader frees the seat of who left for good also when it hears that through gossip.
-const GOODBYE_LEVEL: u32 = 8;
 /// For the answer to `krakend-node leave` to be written.
 const ANSWER_WITHIN: Duration = Duration::from_millis(200);
 /// Signals closer together are one stop.
@@ -137,7 +134,6 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
             }
         }
     };
-    let group_level = Arc::new(AtomicU32::new(0));
     let sampler = Arc::new(Sampler::new(
         runtime.clone(),
         spool.clone(),
@@ -163,7 +159,6 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         said_goodbye: Default::default(),
         desk,
         said: Default::default(),
-        group_level: group_level.clone(),
         time: Default::default(),
     };
     let following = tokio::spawn(async move {
@@ -237,8 +232,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         (Some(gossip), None) => gossip.leave(GOSSIP_LEAVE_WITHIN).await,
         (None, _) => false,
     };
-    let is_heeded = group_level.load(Ordering::Relaxed) >= GOODBYE_LEVEL;
-    let outcome = outcome(farewell, told, request.is_some(), is_heeded);
+    let outcome = outcome(farewell, told, request.is_some());
     tracing::info!("{outcome}");
     telling.abort();
     if let Some(request) = request {
@@ -279,17 +273,17 @@ fn take_up(
 }
 
 /// What became of the end, in words.
-fn outcome(farewell: Farewell, told: bool, for_good: bool, is_heeded: bool) -> &'static str {
+fn outcome(farewell: Farewell, told: bool, for_good: bool) -> &'static str {
     match (farewell, for_good, told) {
         (Farewell::Confirmed, true, _) => "left the cluster for good: the seat is free",
         (Farewell::Confirmed, false, _) => {
             "stopped: the seat is held for five minutes, then it is free"
         }
-        (Farewell::Unconfirmed, true, true) if is_heeded => {
+        (Farewell::Unconfirmed, true, true) => {
             "no leader has answered: the other members know through gossip, and the next leader writes it. The seat is \
              free then"
         }
-        (Farewell::Unconfirmed, _, true) => {
+        (Farewell::Unconfirmed, false, true) => {
             "no leader has answered: the other members know through gossip, and the next leader writes it. The seat is \
              free five minutes after that"
         }
@@ -341,6 +335,7 @@ async fn start_gateway(
     let kind = settings.gateway.with(settings.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, store.path("gateway"));
     options.krakend_path.clone_from(&settings.krakend_bin);
+    options.revocations = Some(store.path("revoked-tokens"));
     options.drain_timeout = settings.shutdown_grace;
     if settings.listen.is_none() {
         options.moves = Moves::Everything;

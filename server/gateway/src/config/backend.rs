@@ -4,13 +4,14 @@ use super::endpoint::judge_encoding;
 use super::extra;
 use super::levels::BACKEND;
 use super::model::{AllowList, Backend, Discovery, Encoding, Endpoint, OutputEncoding};
-use super::paths::{UrlPattern, clean_host, is_meant, is_sequential, parameters, verbatim_host};
+use super::paths::{UrlPattern, clean_host, is_address, is_meant, is_sequential, parameters};
 use super::service::Inherited;
 use super::unfilled::variable_in;
 use super::walk::{Object, Walk};
 use crate::layers::{Level, proxy_sequential};
 
 const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
+const NO_ADDRESS: &str = "is no address; write it as \"http://name:port\" without a path";
 /// Ways of a real KrakenD to find hosts.
 const DISCOVERIES: [&str; 2] = ["static", "dns"];
 
@@ -83,13 +84,16 @@ fn read_discovery(
     }
     let own = object.strings("host");
     let sanitized = own.is_empty() || !object.boolean("disable_host_sanitize");
-    let name = own.first().or(inherited.hosts.first())?;
-    if sanitized {
-        let message = "with \"sd\": \"dns\" KrakenD puts http:// before the name that it looks up, which then does not exist; name it in the backend's own \"host\", and add \"disable_host_sanitize\": true";
-        walk.strict("bad-host", object.near("host"), message);
+    let name = own.first().or(inherited.hosts.first());
+    if name.is_none() {
+        let message = "with \"sd\": \"dns\" and without a host KrakenD does not start; name the service in \"host\", and add \"disable_host_sanitize\": true";
+        walk.strict("no-host", object.near("host"), message);
+    } else if sanitized {
+        let message = "every request fails: with \"sd\": \"dns\" KrakenD puts http:// before the name that it looks up, which then does not exist; name it in the backend's own \"host\", and add \"disable_host_sanitize\": true";
+        walk.warn("bad-host", object.near("host"), message);
     }
     Some(Discovery {
-        name: name.clone(),
+        name: name.cloned().unwrap_or_default(),
         scheme: object
             .text("sd_scheme")
             .unwrap_or_else(|| "http".to_owned()),
@@ -147,67 +151,60 @@ fn read_own_hosts(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -
         };
     }
     if inherited.hosts.is_empty() {
-        let message = "the backend has no host, and the service has none to inherit; add \"host\": [\"http://address:port\"]";
-        walk.strict("no-host", object.near("host"), message);
+        let message = "every request fails: the backend has no host, and the service has none to inherit; add \"host\": [\"http://address:port\"]";
+        walk.warn("no-host", object.near("host"), message);
     }
     inherited.hosts.clone()
 }
 
-/// Reads a `host` list, of the service or a backend, as KrakenD cleans it.
+/// Reads a `host` list, of the service or a backend, as KrakenD cleans it. Whatever KrakenD starts with is asked.
 pub fn read_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
     let mut hosts = Vec::new();
     for (index, written) in object.strings("host").into_iter().enumerate() {
         let pointer = format!("{}/{index}", object.to("host"));
-        let cleaned = clean_host(&written);
         let variable = variable_in(&written);
-        if let Some(host) = cleaned.filter(|host| is_meant(&written, host)) {
-            hosts.push(host);
-        } else if let Some(variable) = variable {
-            let message = format!("the host {written:?} has {}", variable.message());
-            match clean_host(&written) {
-                None => walk.error("bad-host", pointer, message),
-                Some(_) => walk.doubtful("bad-host", pointer, message),
-            }
-        } else if let Some(host) = clean_host(&written) {
-            let message = format!(
-                "of the host {written:?} KrakenD takes {host:?}, which cannot be reached or was not meant; write it as \"http://name:port\" without a path"
-            );
-            walk.doubtful("bad-host", pointer, message);
-        } else {
-            let advice = match has_short_port(&written) {
-                true => {
-                    "has a port of one digit, which KrakenD refuses; use another, or add \"disable_host_sanitize\": true to the backend"
-                }
-                false => "is no address; write it as \"http://name:port\" without a path",
+        let Some(host) = clean_host(&written) else {
+            let why = match variable {
+                Some(variable) => format!("has {}", variable.message()),
+                None if has_short_port(&written) => "has a port of one digit, which KrakenD refuses; use another, or add \"disable_host_sanitize\": true to the backend".to_owned(),
+                None => NO_ADDRESS.to_owned(),
             };
-            walk.error(
-                "bad-host",
-                pointer,
-                format!("the host {written:?} {advice}"),
-            );
+            walk.error("bad-host", pointer, format!("the host {written:?} {why}"));
+            continue;
+        };
+        if !is_meant(&written, &host) {
+            let message = match variable {
+                Some(variable) => format!(
+                    "as written {host:?} is asked: the host {written:?} has {}",
+                    variable.message()
+                ),
+                None => format!(
+                    "of the host {written:?} KrakenD takes {host:?}, which cannot be reached or was not meant; write it as \"http://name:port\" without a path"
+                ),
+            };
+            walk.warn("bad-host", pointer, message);
         }
+        hosts.push(host);
     }
     hosts
 }
 
 fn read_verbatim_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
-    let mut hosts = Vec::new();
-    for (index, written) in object.strings("host").into_iter().enumerate() {
-        let pointer = format!("{}/{index}", object.to("host"));
-        match verbatim_host(&written) {
-            Some(host) => hosts.push(host),
-            // Other backends than HTTP servers name theirs otherwise, such as amqp://…
-            None if walk.is_lenient()
-                && written.contains("://")
-                && variable_in(&written).is_none() => {}
-            None => {
-                let why = match variable_in(&written) {
-                    Some(variable) => format!("has {}", variable.message()),
-                    None => "is no address; write it as \"http://name:port\" without a path".into(),
-                };
-                walk.doubtful("bad-host", pointer, format!("the host {written:?} {why}"));
-            }
+    let hosts = object.strings("host");
+    for (index, written) in hosts.iter().enumerate() {
+        let variable = variable_in(written);
+        // Other backends than HTTP servers name theirs otherwise, such as amqp://…
+        let is_other = walk.is_lenient() && variable.is_none() && written.contains("://");
+        if is_address(written) || is_other {
+            continue;
         }
+        let why = match variable {
+            Some(variable) => format!("has {}", variable.message()),
+            None => NO_ADDRESS.to_owned(),
+        };
+        let pointer = format!("{}/{index}", object.to("host"));
+        let message = format!("every request to it fails: the host {written:?} {why}");
+        walk.warn("bad-host", pointer, message);
     }
     hosts
 }

@@ -124,7 +124,7 @@ pub struct Endpoint {
 pub struct Backend {
     /// The configured pattern, beginning with `/`.
     pub url_pattern: String,
-    /// Base URLs without a trailing slash, such as `http://10.0.0.1:8000`.
+    /// What stands before the path, such as `http://10.0.0.1:8000`; may be no URL, as KrakenD takes any text.
     pub hosts: Vec<String>,
     /// How its hosts are found, where they are not listed.
     pub discovery: Option<Discovery>,

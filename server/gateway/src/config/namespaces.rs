@@ -105,7 +105,8 @@ static ALIASES: [(&str, &str); 34] = [
 ];
 
 /// Those of the community edition that have one name only, and two that every edition takes as documentation.
-static WITHOUT_ALIAS: [&str; 8] = [
+static WITHOUT_ALIAS: [&str; 9] = [
+    "backend/http/client",
     "qos/ratelimit/router",
     "qos/ratelimit/proxy",
     "telemetry/opentelemetry",
@@ -117,10 +118,11 @@ static WITHOUT_ALIAS: [&str; 8] = [
 ];
 
 /// The one level at which KrakenD looks for them.
-static ONLY_IN: [(&str, &str); 10] = [
+static ONLY_IN: [(&str, &str); 11] = [
     ("auth/client-credentials", "a backend"),
     ("auth/signer", "an endpoint"),
     ("backend/http", "a backend"),
+    ("backend/http/client", "a backend"),
     ("modifier/lua-backend", "a backend"),
     ("modifier/martian", "a backend"),
     ("qos/circuit-breaker", "a backend"),
@@ -131,7 +133,7 @@ static ONLY_IN: [(&str, &str); 10] = [
 ];
 
 /// Those of the Enterprise edition, as KrakenD's published schema lists them.
-static ENTERPRISE: [&str; 46] = [
+static ENTERPRISE: [&str; 45] = [
     "ai/llm",
     "ai/mcp",
     "auth/api-keys",
@@ -141,7 +143,6 @@ static ENTERPRISE: [&str; 46] = [
     "auth/ntlm",
     "backend/conditional",
     "backend/grpc",
-    "backend/http/client",
     "backend/soap",
     "backend/static-filesystem",
     "generator/openapi",
@@ -192,7 +193,7 @@ const GUARDS: [&str; 7] = [
 ];
 
 /// Those of the Enterprise edition without which clients get the same answers.
-const TUNES: [&str; 3] = ["backend/http/client", "generator/", "telemetry/"];
+const TUNES: [&str; 2] = ["generator/", "telemetry/"];
 
 /// Of these, what only tells browsers what to do: without it nobody gets more than before.
 const FOR_BROWSERS: [&str; 2] = ["security/cors", "security/http"];

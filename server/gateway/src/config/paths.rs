@@ -292,14 +292,12 @@ pub fn is_meant(written: &str, cleaned: &str) -> bool {
     same && port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
-/// A host taken as it stands (`disable_host_sanitize`). `None` when no request could go there.
-pub fn verbatim_host(host: &str) -> Option<String> {
-    let uri: http::Uri = host.parse().ok()?;
-    let scheme = uri
-        .scheme_str()
-        .filter(|scheme| matches!(*scheme, "http" | "https"));
-    let usable = scheme.is_some() && uri.authority().is_some() && uri.query().is_none();
-    usable.then(|| host.trim_end_matches('/').to_owned())
+/// Whether requests can go to a host that is taken as it stands (`disable_host_sanitize`).
+pub fn is_address(host: &str) -> bool {
+    let uri = host.parse::<http::Uri>();
+    uri.is_ok_and(|uri| {
+        matches!(uri.scheme_str(), Some("http" | "https")) && uri.authority().is_some()
+    })
 }
 
 #[cfg(test)]

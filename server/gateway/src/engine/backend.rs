@@ -40,7 +40,7 @@ impl Backend {
             input_headers: Passing::backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
             pattern: UrlPattern::compile(&backend.url_pattern),
-            hosts: Hosts::new(backend, statistics)?,
+            hosts: Hosts::new(backend, statistics),
             next,
         }))
     }

@@ -8,10 +8,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::{Frame, Incoming, SizeHint};
+use hyper::body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
 use super::client::{AnswerBody, CallError};
+use crate::server::Incoming;
 use crate::statistics::EndpointSeries;
 
 /// Largest body of a client that is kept: for several backends, or for a layer that looks at it. One that goes to a single backend
@@ -23,7 +24,7 @@ pub const MAX_BUFFERED_BYTES: usize = 64 * 1024 * 1024;
 pub enum BodyError {
     /// The backend broke off; what the client has is incomplete.
     #[error("the backend broke the answer off: {0}")]
-    Backend(#[source] hyper::Error),
+    Backend(#[source] std::io::Error),
     /// It says that it is packed, and cannot be unpacked.
     #[error("the backend's answer is no good gzip: {0}")]
     Packed(#[source] std::io::Error),
@@ -248,7 +249,7 @@ impl ClientBody {
 
 impl hyper::body::Body for ClientBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = std::io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,

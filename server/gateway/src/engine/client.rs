@@ -16,8 +16,6 @@ mod told;
 #[cfg(test)]
 mod tests;
 
-use std::error::Error as _;
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,6 +112,8 @@ pub struct HttpClient {
     cache: Option<Arc<HttpCache>>,
     /// Of a backend that telemetry is told of.
     exchanges: Option<Arc<Exchanges>>,
+    /// Whether a redirect may get the body as well, which has been read then.
+    pub sends_again: bool,
 }
 
 struct Shared {
@@ -126,7 +126,7 @@ struct Shared {
 impl Shared {
     fn new(transport: &Transport, files: Stamps, proxies: Arc<Proxies>) -> Self {
         let connector = Connector::new(transport, proxies.clone());
-        let pool = Pool::new(transport, connector, Pool::<Outgoing>::as_go());
+        let pool = Pool::new(transport, connector);
         Shared {
             pool,
             transport: transport.clone(),
@@ -150,6 +150,7 @@ impl HttpClient {
             caches: Arc::default(),
             cache: None,
             exchanges: None,
+            sends_again: false,
         }
     }
 
@@ -183,7 +184,7 @@ impl HttpClient {
         };
         let response = match sent {
             // The backend closed a kept connection while the request was on its way: that says nothing about the request.
-            Err(error) if is_repeatable && is_stale_connection(&error) => {
+            Err(ExchangeError::Stale(_)) if is_repeatable => {
                 let again = self.request(hop, ClientBody::Empty, asks_for_gzip);
                 Box::pin(self.shared.pool.request(again)).await?
             }
@@ -266,16 +267,20 @@ pub async fn exchange(
     headers: HeaderMap,
     body: ClientBody,
 ) -> Result<Response<AnswerBody>, CallError> {
-    let had_body = !body.is_none();
+    let again = match client.sends_again {
+        true => body.copy(),
+        false => ClientBody::Empty,
+    };
+    let is_gone = !body.is_none() && again.is_none();
     let mut hop = Hop {
         method,
         uri,
         headers,
     };
     let response = client.ask(&mut hop, body).await?;
-    match redirect::location(response.status(), response.headers(), had_body) {
+    match redirect::location(response.status(), response.headers(), is_gone) {
         None => Ok(response),
-        Some(_) => Box::pin(follow(client, hop, response, had_body)).await,
+        Some(_) => Box::pin(follow(client, hop, response, (is_gone, again))).await,
     }
 }
 
@@ -283,18 +288,21 @@ async fn follow(
     client: &HttpClient,
     mut hop: Hop,
     mut response: Response<AnswerBody>,
-    had_body: bool,
+    (is_gone, mut body): (bool, ClientBody),
 ) -> Result<Response<AnswerBody>, CallError> {
     let first = hop.uri.clone();
     for _ in 1..MAX_REQUESTS {
         let status = response.status();
-        let Some(location) = redirect::location(status, response.headers(), had_body) else {
+        let Some(location) = redirect::location(status, response.headers(), is_gone) else {
             return Ok(response);
         };
         hop = hop.follow(status, location, &first)?;
-        response = client.ask(&mut hop, ClientBody::Empty).await?;
+        if !redirect::keeps_body(status) {
+            body = ClientBody::Empty;
+        }
+        response = client.ask(&mut hop, body.copy()).await?;
     }
-    match redirect::location(response.status(), response.headers(), had_body) {
+    match redirect::location(response.status(), response.headers(), is_gone) {
         Some(_) => Err(CallError::TooManyRedirects),
         None => Ok(response),
     }
@@ -306,30 +314,4 @@ fn files(transport: &Transport) -> Stamps {
         let own = tls.certificates.iter().flat_map(|(a, b)| [a, b]);
         tls.ca_certs.iter().chain(own)
     }))
-}
-
-/// Whether a new connection may bring what this one did not: the other end had closed it, or there was too little room.
-fn is_stale_connection(error: &ExchangeError) -> bool {
-    let error = match error {
-        ExchangeError::Broken(error) => error,
-        ExchangeError::Crowded(_) => return true,
-        _ => return false,
-    };
-    let mut source = error.source();
-    let mut causes = std::iter::from_fn(|| {
-        let cause = source?;
-        source = cause.source();
-        Some(cause)
-    });
-    error.is_incomplete_message()
-        || error.is_canceled()
-        || causes.any(|cause| {
-            let io = cause.downcast_ref::<std::io::Error>();
-            io.is_some_and(|io| {
-                matches!(
-                    io.kind(),
-                    ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
-                )
-            })
-        })
 }

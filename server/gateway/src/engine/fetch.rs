@@ -17,6 +17,7 @@ use super::manipulate::Manipulation;
 use crate::config::{Backend, Encoding, UrlPattern};
 use crate::json::Json;
 use crate::layers::backend_http::OnError;
+use crate::layers::backend_http_client;
 use crate::layers::modifier_martian::{Modifier, NewBody};
 use crate::layers::qos_http_cache;
 
@@ -43,11 +44,13 @@ pub struct Fetch {
 impl Fetch {
     pub fn layer(backend: &Backend, client: &HttpClient) -> NextProxy {
         let pattern = UrlPattern::compile(&backend.url_pattern);
+        let mut client = match backend.extra.get(qos_http_cache::NAMESPACE) {
+            Some(options) => client.with_cache(options),
+            None => client.clone(),
+        };
+        client.sends_again = backend_http_client::sends_again(backend);
         Arc::new(Fetch {
-            client: match backend.extra.get(qos_http_cache::NAMESPACE) {
-                Some(options) => client.with_cache(options),
-                None => client.clone(),
-            },
+            client,
             encoding: backend.encoding,
             is_collection: backend.is_collection,
             manipulation: Manipulation::new(backend),
@@ -65,12 +68,16 @@ impl Fetch {
         let Request {
             method,
             mut headers,
-            body,
+            mut body,
             ..
         } = request;
         let asked = url.clone();
-        // As with KrakenD, a body goes in chunks unless the client's `Content-Length` may pass.
-        if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() {
+        let is_read = self.client.sends_again;
+        if is_read {
+            body.read(deadline).await?;
+        }
+        // As with KrakenD, a body goes in chunks unless it was read or the client's `Content-Length` may pass.
+        if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() && !is_read {
             headers.insert(header::TRANSFER_ENCODING, CHUNKED);
         }
         let mut response = exchange(&self.client, method, url, headers, body).await?;

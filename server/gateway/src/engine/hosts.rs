@@ -15,7 +15,7 @@ use crate::statistics::{BackendSeries, Statistics};
 
 /// One host with its statistics.
 pub struct Host {
-    /// A URL without a path.
+    /// What stands before the path; no URL where the configuration has none.
     pub address: String,
     pub series: Arc<BackendSeries>,
     /// What is asked, where that is always the same.
@@ -55,8 +55,7 @@ enum Known {
 }
 
 impl Hosts {
-    /// Fails with the reason when there is none.
-    pub fn new(backend: &config::Backend, statistics: &Arc<Statistics>) -> Result<Self, String> {
+    pub fn new(backend: &config::Backend, statistics: &Arc<Statistics>) -> Self {
         // Statistics are for more readers than the configuration is.
         let pattern = without_secrets(&backend.url_pattern);
         let known = match &backend.discovery {
@@ -69,9 +68,6 @@ impl Hosts {
                     ask_dns(),
                 ))
             }
-            None if backend.hosts.is_empty() => {
-                return Err(format!("the backend {} has no host", backend.url_pattern));
-            }
             None => {
                 let hosts = backend.hosts.iter().map(|address| {
                     let series = statistics.backend(&without_secrets(address), &pattern);
@@ -80,10 +76,10 @@ impl Hosts {
                 Known::Listed(hosts.collect())
             }
         };
-        Ok(Hosts {
+        Hosts {
             known,
             turn: AtomicUsize::new(0),
-        })
+        }
     }
 
     /// The next host in turn.

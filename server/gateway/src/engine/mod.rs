@@ -5,6 +5,7 @@ mod body;
 mod client;
 mod decode;
 mod discovery;
+pub(crate) mod error_details;
 pub(crate) mod escape;
 mod exchange;
 mod feed;
@@ -41,17 +42,18 @@ pub(crate) use responder::told;
 pub use route::RouteTable;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Instant;
 
 use http::{Response, StatusCode};
-use hyper::body::Incoming;
 use serde_json::json;
 
 use crate::config::ServiceConfig;
 use crate::json::Json;
-use crate::layers::{RemoteSets, Revocations, Stands};
+use crate::layers::{RemoteSets, Revocations, RevokeError, Stands};
+use crate::server::Incoming;
 use crate::statistics::{NO_ROUTE, Statistics};
 use body::Recorder;
 use gateway::Gateway;
@@ -181,10 +183,34 @@ impl Engine {
         self.gateway().map(|gateway| gateway.config.clone())
     }
 
-    /// Refuses all tokens with this claim from now on, such as `jti-` and its value, for as long as the `auth/revoker` of the
-    /// configuration says. False where it has none.
+    /// Keeps what is revoked in a file of this engine's own, from which the configurations and processes to come know it. Call it
+    /// before the first configuration is applied: without it a restart forgets all. The file is made when a configuration has
+    /// `auth/revoker`; where it cannot be, the log says so, and all is forgotten with the process.
+    pub fn keep_revocations(&self, file: impl Into<PathBuf>) {
+        self.shared.revocations.keep_in(file.into());
+    }
+
+    /// Refuses all tokens with one of these claims from now on, such as `jti-` and its value, for as long as the `auth/revoker` of
+    /// the configuration says. Waits for the disk, so not for a thread that has other things to do.
+    ///
+    /// # Errors
+    /// They are not revoked, or not for longer than this process lives.
+    pub fn revoke_all(&self, claims: &[&[u8]]) -> Result<(), RevokeError> {
+        self.shared.revocations.add(claims)
+    }
+
+    /// As [`Engine::revoke_all`], for everything that a filter revokes. It is one of KrakenD's `bloomfilter` package, marshaled, and
+    /// of the size that the configuration says. Gives how full the engine's own one is then, from 0 to 1.
+    ///
+    /// # Errors
+    /// As [`Engine::revoke_all`], and for a filter of another size.
+    pub fn revoke_filter(&self, marshaled: &[u8]) -> Result<f64, RevokeError> {
+        self.shared.revocations.unite(marshaled)
+    }
+
+    /// One claim, and whether it is revoked: see [`Engine::revoke_all`].
     pub fn revoke(&self, claim: &[u8]) -> bool {
-        self.shared.revocations.add(claim)
+        self.revoke_all(&[claim]).is_ok()
     }
 
     /// Whether tokens with this claim are refused.

@@ -4,6 +4,7 @@
 use compact_str::CompactString;
 
 use super::client::CallError;
+use super::error_details::ErrorDetails;
 use super::xml_tree::{self, Element, MAX_DEPTH, Part};
 use crate::json::{Json, Object};
 
@@ -54,6 +55,11 @@ fn add(members: &mut Object, name: CompactString, value: Json) {
 /// The document for a client. Empty where KrakenD writes nothing: an attribute cannot hold an object.
 pub fn write(data: Json) -> String {
     let mut members = data.into_object().unwrap_or_default();
+    for (name, value) in &mut members {
+        if let Some(details) = ErrorDetails::read(name, value) {
+            *value = Json::string(&details.document());
+        }
+    }
     let stands_alone = |value: &Json| {
         let items = value.clone().into_array();
         items.is_none_or(|items| items.iter().all(Json::is_object))

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::error_details::ErrorDetails;
 use crate::json::Json;
 
 /// Lists and objects within each other. Each costs stack.
@@ -41,7 +42,10 @@ fn push(out: &mut String, value: Json, indent: usize, depth: usize) -> Option<()
             begin(out);
             push_text(out, &name, indent);
             out.push(':');
-            push_member(out, value, indent, depth)?;
+            match ErrorDetails::read(&name, &value) {
+                Some(details) => push_details(out, &details, indent),
+                None => push_member(out, value, indent, depth)?,
+            }
         }
     } else if has_items(&value) {
         for item in value.into_array()? {
@@ -68,6 +72,27 @@ fn push_member(out: &mut String, value: Json, indent: usize, depth: usize) -> Op
     out.push('\n');
     out.extend(std::iter::repeat_n(' ', inner));
     push(out, value, inner, depth + 1)
+}
+
+/// Go's structure lies within another one.
+fn push_details(out: &mut String, details: &ErrorDetails, indent: usize) {
+    let begin = |out: &mut String, indent| {
+        out.push('\n');
+        out.extend(std::iter::repeat_n(' ', indent));
+    };
+    begin(out, indent + 2);
+    out.push_str("httpresponseerror:");
+    for (at, (name, value)) in details.members().enumerate() {
+        begin(out, indent + 4);
+        out.push_str(name);
+        out.push_str(": ");
+        match at {
+            // The status is a number.
+            0 => out.push_str(value),
+            _ => push_text(out, value, indent + 4),
+        }
+    }
+    out.push('\n');
 }
 
 fn has_items(value: &Json) -> bool {

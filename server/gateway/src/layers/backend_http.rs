@@ -6,8 +6,7 @@ use serde_json::Value;
 
 use super::{Notes, Options};
 use crate::config::Backend;
-use crate::engine::{Answer, CallError, Refusal};
-use crate::json::{Json, Object};
+use crate::engine::{Answer, CallError, Refusal, error_details};
 
 const NAMESPACE: &str = "backend/http";
 const DETAILS: &str = "return_error_details";
@@ -20,7 +19,7 @@ pub enum OnError {
     Hide,
     /// The client gets the backend's status, and its text where the router returns errors.
     Code,
-    /// A member of this name in the answer holds status and text.
+    /// A member of the answer that is named after the backend holds status and text.
     Details(String),
 }
 
@@ -40,9 +39,7 @@ impl OnError {
             return OnError::Hide;
         };
         match (options.get(DETAILS), options.get(CODE)) {
-            (Some(Value::String(name)), _) if !name.is_empty() => {
-                OnError::Details(format!("error_{name}"))
-            }
+            (Some(Value::String(name)), _) if !name.is_empty() => OnError::Details(name.clone()),
             (None, Some(Value::Bool(true))) => OnError::Code,
             _ => OnError::Hide,
         }
@@ -68,24 +65,9 @@ impl OnError {
                 Err(CallError::Refused(Box::new(refusal)))
             }
             OnError::Details(name) => {
-                // In this order, with which KrakenD writes no other object.
-                let mut details = format!("{{\"http_status_code\":{}", status.as_u16());
-                let content_type =
-                    content_type.map_or("".into(), |it| String::from_utf8_lossy(it.as_bytes()));
-                for (name, text) in [
-                    ("http_body", &**body),
-                    ("http_body_encoding", content_type.as_bytes()),
-                ] {
-                    if !text.is_empty() {
-                        let text = Json::string_of(text).to_bytes();
-                        let text = String::from_utf8_lossy(&text);
-                        details.push_str(&format!(",\"{name}\":{text}"));
-                    }
-                }
-                details.push('}');
-                let details = Json::Text(details.into());
-                let members = Object::from([(name.as_str().into(), details)]);
-                let mut answer = Answer::of(members.into());
+                let encoding = content_type.map_or(&b""[..], |it| it.as_bytes());
+                let details = error_details::member(name, status, body, encoding);
+                let mut answer = Answer::of(details);
                 answer.is_complete = false;
                 Ok(answer)
             }

@@ -10,6 +10,7 @@ mod auth_revoker;
 mod auth_signer;
 mod auth_validator;
 pub mod backend_http;
+pub mod backend_http_client;
 mod go_names;
 mod modifier_lua;
 pub(crate) mod modifier_martian;
@@ -44,7 +45,7 @@ mod validation_cel;
 mod validation_json_schema;
 
 pub use auth_keys::RemoteSets;
-pub use auth_revoker::Revocations;
+pub use auth_revoker::{Revocations, RevokeError};
 pub use notes::Notes;
 pub(crate) use notes::Weight;
 use options::Options;
@@ -232,6 +233,11 @@ pub static BACKEND: &[Feature<Wrap<NextProxy>>] = &[
     Feature {
         namespace: "backend/http",
         check: backend_http::check,
+        wrap: unlayered,
+    },
+    Feature {
+        namespace: "backend/http/client",
+        check: backend_http_client::check,
         wrap: unlayered,
     },
     Feature {

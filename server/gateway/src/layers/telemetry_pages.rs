@@ -6,11 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
-use hyper::body::Incoming;
 
 use super::telemetry_logging::Log;
 use crate::engine::{Body, render};
-use crate::server::{Handler, Port, Server, listen};
+use crate::server::{Handler, Incoming, Port, Server, listen};
 use crate::statistics::Statistics;
 
 /// Readers at a time, on each port.

@@ -9,23 +9,21 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use http::header::{CONNECTION, COOKIE, HOST, HeaderValue};
-use http::{Request, Response, Version};
-use hyper::body::Incoming;
+use http::header::{COOKIE, HOST, HeaderValue};
+use http::{Request, Response};
+use hyper::body::Body as _;
 use hyper::rt::Executor;
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulConnection;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::activity::{Activity, BusyBody};
-use super::intake::Intake;
-use super::{Handler, Port, Stage};
-use crate::MAX_HEADERS;
+use super::session::Session;
+use super::{Handler, Incoming, Port, Stage};
 
 /// What Go's HTTP/2 allows.
 const MAX_STREAMS: u32 = 250;
@@ -46,7 +44,7 @@ pub(super) struct Signals {
     pub(super) crowd: watch::Receiver<()>,
 }
 
-struct Client<H> {
+pub(super) struct Client<H> {
     handler: H,
     peer: SocketAddr,
     activity: Arc<Activity>,
@@ -55,15 +53,35 @@ struct Client<H> {
     let_in: Arc<Port>,
     /// The next answer is the last one.
     is_ending: AtomicBool,
+    /// There is to be no other request.
+    is_over: AtomicBool,
     /// An answer over HTTP/2 cannot say that it is the last one.
     end: Notify,
 }
 
-impl<H> Client<H> {
+impl<H: Handler> Client<H> {
+    pub(super) async fn answer(&self, request: Request<Incoming>) -> io::Result<Response<H::Body>> {
+        if !self.may_ask() {
+            return Err(io::Error::other(
+                "its connection is from before the port's TLS changed",
+            ));
+        }
+        Ok(self.handler.handle(request, self.peer).await)
+    }
+
     /// Whoever came in without a certificate gets nothing once the port asks for one.
     fn may_ask(&self) -> bool {
         let now = self.port.borrow();
         Arc::ptr_eq(&now, &self.let_in) || now.secures_like(&self.let_in)
+    }
+
+    /// Whether the next answer is the last one.
+    pub(super) fn is_ending(&self) -> bool {
+        self.is_over() || self.is_ending.load(Ordering::Relaxed) || self.handler.is_draining()
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
     }
 }
 
@@ -87,6 +105,7 @@ pub(super) async fn serve<H: Handler>(
         port: signals.port.clone(),
         let_in: port.clone(),
         is_ending: AtomicBool::new(false),
+        is_over: AtomicBool::new(false),
         end: Notify::new(),
     });
     let Some(tls) = &port.tls else {
@@ -143,27 +162,15 @@ where
     H: Handler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let mut speaks = http1::Builder::new();
-    speaks
-        // The intake has its own, which does not run between two requests.
-        .header_read_timeout(None)
-        .max_buf_size(port.max_head_bytes);
-    let mut stream = Intake::new(stream, client.activity.clone(), port.limits);
-    loop {
-        let service = service_fn(|request| answer(client.clone(), request));
-        let mut connection = speaks.serve_connection(TokioIo::new(stream), service);
-        drive(Pin::new(&mut connection), &client, port, &mut signals).await;
-        let parts = connection.into_parts();
-        let ended = parts.io.into_inner();
-        if !ended.needs_room() {
-            // Nobody is kept from leaving once the server is gone.
-            if signals.stage.has_changed().is_ok() {
-                ended.close().await;
-            }
-            return;
-        }
-        stream = ended.with_room(&parts.read_buf);
-        speaks.max_headers(MAX_HEADERS);
+    let mut session = Session::new(stream, port, client.activity.clone());
+    let has_ended = {
+        let serving = std::pin::pin!(session.run(&client));
+        let ends_soon = |_: Pin<&mut _>| client.is_over.store(true, Ordering::Relaxed);
+        drive(serving, ends_soon, &client, port, &mut signals).await
+    };
+    // Nobody is kept from leaving once the server is gone.
+    if has_ended {
+        session.close().await;
     }
 }
 
@@ -180,7 +187,9 @@ where
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(max_head_bytes)
         .serve_connection(TokioIo::new(stream), service);
-    drive(std::pin::pin!(connection), &client, port, &mut signals).await;
+    let connection = std::pin::pin!(connection);
+    let ends_soon = |connection: Pin<&mut _>| http2::Connection::graceful_shutdown(connection);
+    drive(connection, ends_soon, &client, port, &mut signals).await;
 }
 
 /// Runs the streams of HTTP/2: each is a request with its answer. One that takes longer than this is reset, as in Go.
@@ -200,21 +209,24 @@ where
     }
 }
 
-/// Goes on until the connection ends, and ends it well when it is time.
-async fn drive<H, C>(
+/// Goes on until the connection ends, and has it end well when it is time. False when the server is gone before.
+async fn drive<H, C, E>(
     mut connection: Pin<&mut C>,
+    end_soon: impl FnOnce(Pin<&mut C>),
     client: &Client<H>,
     port: &Port,
     signals: &mut Signals,
-) where
+) -> bool
+where
     H: Handler,
-    C: GracefulConnection,
-    C::Error: std::fmt::Display,
+    C: Future<Output = Result<(), E>>,
+    E: std::fmt::Display,
 {
-    let told = |ended: Result<(), C::Error>| {
+    let told = |ended: Result<(), E>| {
         if let Err(error) = ended {
             tracing::debug!(%error, peer = %client.peer, "a client connection ended early");
         }
+        true
     };
     // Looked at when it has news only: requests do not pay for it.
     let mut news: FuturesUnordered<_> = [is_over(client, port, signals).boxed()]
@@ -227,13 +239,13 @@ async fn drive<H, C>(
     };
     drop(news);
     if !is_served {
-        return;
+        return false;
     }
-    connection.as_mut().graceful_shutdown();
+    end_soon(connection.as_mut());
     let server_ends = async { while signals.stage.changed().await.is_ok() {} };
     tokio::select! {
         ended = connection => told(ended),
-        () = server_ends => {}
+        () = server_ends => false,
     }
 }
 
@@ -266,35 +278,29 @@ async fn is_over<H: Handler>(client: &Client<H>, port: &Port, signals: &mut Sign
     }
 }
 
+/// A request over HTTP/2, which has no headers of the connection.
 async fn answer<H: Handler>(
     client: Arc<Client<H>>,
-    mut request: Request<Incoming>,
-) -> Result<Response<BusyBody<H::Body>>, io::Error> {
+    request: Request<hyper::body::Incoming>,
+) -> io::Result<Response<BusyBody<H::Body>>> {
     let busy = client.activity.begin();
-    if !client.may_ask() {
-        return Err(io::Error::other(
-            "its connection is from before the port's TLS changed",
-        ));
-    }
-    let is_http2 = request.version() == Version::HTTP_2;
-    name_host(&mut request);
-    if is_http2 {
-        join_cookies(&mut request);
-    }
-    let mut response = client.handler.handle(request, client.peer).await;
-    if client.is_ending.load(Ordering::Relaxed) || client.handler.is_draining() {
-        match is_http2 {
-            true => client.end.notify_one(),
-            false => {
-                let close = HeaderValue::from_static("close");
-                response.headers_mut().insert(CONNECTION, close);
-            }
+    let mut request = request.map(|body| match body.is_end_stream() {
+        true => Incoming::Nothing,
+        false => {
+            let limit = client.let_in.limits.request;
+            Incoming::Http2(body, limit.map(|limit| Box::pin(tokio::time::sleep(limit))))
         }
+    });
+    name_host(&mut request);
+    join_cookies(&mut request);
+    let response = client.answer(request).await?;
+    if client.is_ending() {
+        client.end.notify_one();
     }
     Ok(response.map(|body| BusyBody::new(body, busy)))
 }
 
-/// A target that names a host wins over the header (RFC 9112, 3.2.2), and over HTTP/2 there need not be one.
+/// Over HTTP/2 there need not be such a header.
 fn name_host(request: &mut Request<Incoming>) {
     let host = request.uri().authority();
     let host = host.and_then(|host| HeaderValue::from_str(host.as_str()).ok());

@@ -3,12 +3,14 @@
 mod activity;
 mod bind;
 mod connection;
-mod framing;
-mod intake;
+mod incoming;
+mod receiving;
+mod session;
 mod settings;
 mod tls;
 
 pub use bind::{BindError, listen};
+pub use incoming::Incoming;
 pub use settings::Port;
 pub use tls::TlsSettings;
 
@@ -23,7 +25,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use http::{Request, Response};
-use hyper::body::Incoming;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinHandle;

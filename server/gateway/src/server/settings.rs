@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::intake::Limits;
+use super::session::Limits;
 use super::tls::{Tls, TlsSettings};
 use crate::config::{parse_duration, short_namespace};
 use crate::tls::{TlsError, is_true};

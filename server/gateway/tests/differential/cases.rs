@@ -90,6 +90,20 @@ const CASES: &[Case] = &[
         ..GET
     },
     Case {
+        what: "details of an error, for who wants XML",
+        endpoint: r#"{"endpoint": "/e/{id}", "output_encoding": "xml"}"#,
+        backends: r#"[{"url_pattern": "/b", "extra_config": {"backend/http": {"return_error_details": "b"}}}]"#,
+        given: (404, b"<b>it's</b> &\n gone\t\"1\""),
+        ..GET
+    },
+    Case {
+        what: "details of an error, for who wants YAML",
+        endpoint: r#"{"endpoint": "/e/{id}", "output_encoding": "yaml"}"#,
+        backends: r#"[{"url_pattern": "/b", "extra_config": {"backend/http": {"return_error_details": "b"}}}]"#,
+        given: (404, b"<b>it's</b> &\n gone\t\"1\""),
+        ..GET
+    },
+    Case {
         what: "what the client has still holds",
         endpoint: r#"{"endpoint": "/e/{id}", "output_encoding": "no-op"}"#,
         given: (304, b""),
@@ -131,6 +145,30 @@ const CASES: &[Case] = &[
         backends: r#"[{"url_pattern": "/b"}, {"url_pattern": "/c"}]"#,
         sent: ("DELETE", "/e/7"),
         given: (307, b""),
+        ..GET
+    },
+    Case {
+        what: "a backend moves, and gets the body once more",
+        endpoint: r#"{"endpoint": "/e/{id}", "method": "POST"}"#,
+        backends: r#"[{"url_pattern": "/b", "extra_config": {"backend/http/client": {"send_body_on_redirect": true}}}]"#,
+        sent: ("POST", "/e/7"),
+        body: r#"{"name": "Ada"}"#,
+        given: (308, b""),
+        ..GET
+    },
+    Case {
+        what: "a host ends at a slash, and is taken as it stands",
+        backends: r#"[{"url_pattern": "/b", "host": ["http://backend.test/"], "disable_host_sanitize": true}]"#,
+        ..GET
+    },
+    Case {
+        what: "a host is a variable that nobody has filled in",
+        backends: r#"[{"url_pattern": "/b", "host": ["$BACKEND"], "disable_host_sanitize": true}]"#,
+        ..GET
+    },
+    Case {
+        what: "a host has a port that does not exist",
+        backends: r#"[{"url_pattern": "/b", "host": ["$127.0.0.1:99999"]}]"#,
         ..GET
     },
 ];

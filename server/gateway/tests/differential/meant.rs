@@ -160,16 +160,16 @@ const MEANT: &[Meant] = &[
             let encoded = |it: &Outcome| {
                 let targets = it.asked.iter().map(|asked| &asked.target);
                 let signs = |target: &String| {
+                    let (path, query) = target.split_once('?').unwrap_or((target.as_str(), ""));
                     let signs = ["%20", "%22", "%23", "%26", "%3C", "%3F"].iter();
-                    signs
-                        .map(|sign| target.matches(sign).count())
-                        .sum::<usize>()
+                    let in_path = signs.map(|sign| path.matches(sign).count());
+                    in_path.sum::<usize>() + query.matches('%').count()
                 };
                 targets.map(signs).sum::<usize>()
             };
             encoded(&difference.ours) > encoded(&difference.theirs)
         },
-        why: "a value with `&`, `?`, `#` or a blank would add parameters to the backend's query, or end its address",
+        why: "a value with `&`, `?`, `#` or a blank would add parameters to the backend's query, or end its address; and no query may hold letters beyond ASCII",
     },
     Meant {
         place: "",

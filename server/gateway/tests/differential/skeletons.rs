@@ -6,6 +6,7 @@ use krakend_gateway::{Strictness, check};
 use serde_json::Value;
 
 use crate::run::Findings;
+use crate::sides::{Ours, Theirs};
 use crate::{documents, run, sides};
 
 /// How many of them the engine takes whole.
@@ -44,6 +45,29 @@ async fn both_answer_what_people_brought_alike() {
         run::compare(&program, &name, &document, 1, 25, &mut findings).await;
     }
     findings.judge();
+}
+
+/// As their authors have them, with variables that nobody has filled in.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_krakend_does_not_start_with_is_refused_here_as_well() {
+    let Some(program) = sides::krakend() else {
+        return;
+    };
+    let nowhere = "127.0.0.1:9".parse().unwrap();
+    let (mut served, mut wrong) = (0, Vec::new());
+    for (name, document) in all() {
+        let document = documents::without_exporters(documents::for_reference(document));
+        let text = document.to_string();
+        let ours = Ours::start(&text, nowhere);
+        let theirs = Theirs::start(&program, &text, nowhere).await;
+        match (ours, theirs) {
+            (Ok(_), Ok(_)) => served += 1,
+            (Ok(_), Err(why)) => wrong.push(format!("{name}: {why}")),
+            (Err(_), _) => {}
+        }
+    }
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+    println!("{served} of 40 are served by both as they are");
 }
 
 #[test]

@@ -85,7 +85,7 @@ const CASES: [(&str, Answer, Answer); 23] = [
     (
         "variable-host.json",
         Warned("a variable that nobody has filled in: `$B_HOST`"),
-        Refused("a variable that nobody has filled in: `$B_HOST`"),
+        Warned("a variable that nobody has filled in: `$B_HOST`"),
     ),
     ("variable-port.json", PORT, PORT),
     ("version-as-text.json", Taken, Taken),
@@ -172,4 +172,37 @@ async fn the_engine_serves_a_document_as_krakends_parser_reads_it() {
     gateway.engine.apply(Arc::new(config)).expect("it serves");
     assert_eq!(gateway.get("/file.pdf?page=2").await.status, 200);
     assert_eq!(backend.last().uri, "/data/pdf?page=2");
+}
+
+#[tokio::test]
+async fn a_host_that_leads_nowhere_costs_its_own_endpoint_alone() {
+    let backend = Backend::start().await;
+    let endpoint = |path: &str, host: &str| {
+        format!(r#"{{"endpoint": "{path}", "backend": [{{"url_pattern": "/data", {host}}}]}}"#)
+    };
+    let good = format!(r#""host": ["http://{}"]"#, backend.address);
+    let endpoints = [
+        endpoint("/good", &good),
+        endpoint("/none", r#""host": []"#),
+        endpoint("/port", r#""host": ["$127.0.0.1:99999"]"#),
+        endpoint(
+            "/variable",
+            r#""host": ["$B_HOST"], "disable_host_sanitize": true"#,
+        ),
+        endpoint(
+            "/other",
+            r#""host": ["amqp://127.0.0.1"], "disable_host_sanitize": true"#,
+        ),
+    ];
+    let document = format!(
+        r#"{{"version": 3, "endpoints": [{}]}}"#,
+        endpoints.join(", ")
+    );
+    let gateway = Gateway::unconfigured();
+    let (config, _) = parse(document.as_bytes(), Strictness::Strict).expect("KrakenD starts");
+    gateway.engine.apply(Arc::new(config)).expect("it serves");
+    assert_eq!(gateway.get("/good").await.status, 200);
+    for path in ["/none", "/port", "/variable", "/other"] {
+        assert_eq!(gateway.get(path).await.status, 500, "{path}");
+    }
 }

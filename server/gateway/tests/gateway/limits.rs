@@ -1,9 +1,14 @@
 //! What Go's server takes from clients, and how long it waits for them.
 
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use http_body_util::Empty;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use http_body_util::{Empty, StreamBody};
 use hyper::Request;
+use hyper::body::Frame;
+use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use krakend_gateway::Port;
 use serde_json::json;
@@ -134,6 +139,19 @@ async fn slow_bodies_and_slow_answers_end_when_the_configuration_says_so() {
     assert!(answer.is_empty(), "{}", String::from_utf8_lossy(&answer));
 }
 
+/// A client of HTTP/2.
+async fn http2<B>(gateway: &Gateway) -> SendRequest<B>
+where
+    B: hyper::body::Body<Data = Bytes, Error = Infallible> + Unpin + Send + 'static,
+{
+    let stream = TcpStream::connect(gateway.server.local_addr()).await;
+    let io = TokioIo::new(stream.unwrap());
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await;
+    let (sender, connection) = handshake.unwrap();
+    tokio::spawn(connection);
+    sender
+}
+
 #[tokio::test]
 async fn a_slow_answer_over_http2_ends_alone() {
     let backend = Backend::start().await;
@@ -142,14 +160,10 @@ async fn a_slow_answer_over_http2_ends_alone() {
     let gateway = Gateway::start(&backend, &format!("{endpoints}, {ANY}"));
     let limits = json!({"write_timeout": "300ms", "use_h2c": true});
     gateway.server.set_port(port(limits));
-    let stream = TcpStream::connect(gateway.server.local_addr()).await;
-    let io = TokioIo::new(stream.unwrap());
-    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await;
-    let (mut sender, connection) = handshake.unwrap();
-    tokio::spawn(connection);
+    let mut sender = http2(&gateway).await;
     let mut ask = async |path: &str| {
         let request = Request::get(format!("http://a.test{path}"));
-        let request = request.body(Empty::<bytes::Bytes>::new()).unwrap();
+        let request = request.body(Empty::<Bytes>::new()).unwrap();
         sender.send_request(request).await
     };
     let began = Instant::now();
@@ -157,4 +171,29 @@ async fn a_slow_answer_over_http2_ends_alone() {
     let took = began.elapsed();
     assert!(took >= LIMIT / 2 && took < LIMIT * 40, "{took:?}: {error}");
     assert_eq!(ask("/any").await.unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn a_slow_body_over_http2_ends_alone() {
+    let backend = Backend::start().await;
+    let post = r#"{"endpoint": "/post", "method": "POST", "timeout": "1m", "backend": [{"url_pattern": "/user"}]}"#;
+    let gateway = Gateway::start(&backend, post);
+    let limits = json!({"read_timeout": "300ms", "use_h2c": true});
+    gateway.server.set_port(port(limits));
+    let mut sender = http2(&gateway).await;
+    let mut ask = async |is_whole: bool| {
+        let first = stream::once(async { Ok(Frame::data(Bytes::from_static(b"ab"))) });
+        let rest = match is_whole {
+            true => stream::empty().boxed(),
+            false => stream::pending().boxed(),
+        };
+        let body = StreamBody::new(first.chain(rest).boxed());
+        let request = Request::post("http://a.test/post").body(body).unwrap();
+        sender.send_request(request).await.unwrap().status()
+    };
+    let began = Instant::now();
+    assert_eq!(ask(false).await, 500);
+    let took = began.elapsed();
+    assert!(took >= LIMIT / 2 && took < LIMIT * 40, "{took:?}");
+    assert_eq!(ask(true).await, 200);
 }

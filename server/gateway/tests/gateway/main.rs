@@ -15,6 +15,7 @@ mod peer;
 #[path = "../port/mod.rs"]
 mod port;
 mod rates;
+mod refused;
 mod scripts;
 mod scripts_alike;
 mod shutdown;

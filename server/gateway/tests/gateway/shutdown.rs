@@ -41,7 +41,7 @@ async fn requests_in_flight_finish_and_idle_connections_close() {
     backend.release.notify_one();
     let answer = read_all(busy).await;
     assert!(
-        answer.starts_with("HTTP/1.1 200") && answer.contains("connection: close"),
+        answer.starts_with("HTTP/1.1 200") && answer.contains("Connection: close"),
         "{answer}"
     );
     assert_eq!(stopping.await.unwrap().unfinished, 0);
@@ -67,7 +67,7 @@ async fn a_kept_connection_is_told_to_close_by_its_next_answer() {
         .unwrap();
     let rest = read_all(kept).await;
     assert_eq!(rest.matches("HTTP/1.1 200").count(), 1, "{rest}");
-    assert!(rest.contains("connection: close"), "{rest}");
+    assert!(rest.contains("Connection: close"), "{rest}");
     assert_eq!(stopping.await.unwrap().unfinished, 0);
     assert!(started.elapsed() < GRACE);
 }

@@ -258,37 +258,79 @@ async fn expressions_of_an_endpoint_see_the_token() {
     }
 }
 
+/// Serves an endpoint that takes tokens, with a revoker for so many of them, or with none.
+fn apply_revoker(gateway: &Gateway, backend: &Backend, guarded: &str, tokens: Option<u64>) {
+    let revoker = |tokens| json!({"N": tokens, "P": 1e-6, "TTL": 3600, "hash_name": "optimal", "port": 1234, "token_keys": ["jti"]});
+    let document = json!({
+        "version": 3, "host": [format!("http://{}", backend.address)],
+        "endpoints": [serde_json::from_str::<Value>(guarded).unwrap()],
+        "extra_config": match tokens {
+            Some(tokens) => json!({"auth/revoker": revoker(tokens)}),
+            None => json!({}),
+        },
+    });
+    let parsed = krakend_gateway::parse(
+        document.to_string().as_bytes(),
+        krakend_gateway::Strictness::Strict,
+    );
+    let (config, _) = parsed.unwrap_or_else(|report| panic!("{report}"));
+    gateway.engine.apply(Arc::new(config)).unwrap();
+}
+
+/// What whoever has these tokens is answered.
+async fn statuses<const N: usize>(gateway: &Gateway, tokens: [&str; N]) -> [u16; N] {
+    let mut statuses = [0; N];
+    for (status, jti) in statuses.iter_mut().zip(tokens) {
+        let token = token("k", &json!({"jti": jti}));
+        let request = Request::get(gateway.url("/a")).header("authorization", token);
+        *status = send(&client(), request).await.status;
+    }
+    statuses
+}
+
 #[tokio::test]
 async fn a_revoked_token_is_refused_also_by_the_next_configuration() {
     let (backend, file) = (Backend::start().await, key_file());
     let guarded = endpoint("/a", "/user", &json!({"jwk_local_path": file.path()}));
     let gateway = Gateway::unconfigured();
-    let apply = |tokens: u64| {
-        let revoker = json!({"N": tokens, "P": 1e-6, "TTL": 3600, "hash_name": "optimal", "port": 1234, "token_keys": ["jti"]});
-        let document = json!({
-            "version": 3, "host": [format!("http://{}", backend.address)],
-            "endpoints": [serde_json::from_str::<Value>(&guarded).unwrap()],
-            "extra_config": {"auth/revoker": revoker},
-        });
-        let parsed = krakend_gateway::parse(
-            document.to_string().as_bytes(),
-            krakend_gateway::Strictness::Strict,
-        );
-        let (config, _) = parsed.unwrap_or_else(|report| panic!("{report}"));
-        gateway.engine.apply(Arc::new(config)).unwrap();
-    };
-    let ask = async |jti: &str| {
-        let token = token("k", &json!({"jti": jti}));
-        let request = Request::get(gateway.url("/a")).header("authorization", token);
-        send(&client(), request).await.status
-    };
     assert!(!gateway.engine.revoke(b"jti-a"));
-    apply(1_000);
-    assert_eq!(ask("a").await, 200);
+    apply_revoker(&gateway, &backend, &guarded, Some(1_000));
+    assert_eq!(statuses(&gateway, ["a"]).await, [200]);
     assert!(gateway.engine.revoke(b"jti-a"));
-    assert_eq!((ask("a").await, ask("b").await), (401, 200));
-    apply(2_000);
-    assert_eq!((ask("a").await, ask("b").await), (401, 200));
+    assert_eq!(statuses(&gateway, ["a", "b"]).await, [401, 200]);
+    apply_revoker(&gateway, &backend, &guarded, Some(2_000));
+    assert_eq!(statuses(&gateway, ["a", "b"]).await, [401, 200]);
+}
+
+#[tokio::test]
+async fn a_revocation_that_is_kept_outlives_the_process_and_a_configuration_without_revoker() {
+    let (backend, file) = (Backend::start().await, key_file());
+    let directory = tempfile::tempdir().unwrap();
+    let kept = directory.path().join("revoked");
+    let guarded = endpoint("/a", "/user", &json!({"jwk_local_path": file.path()}));
+    for (round, jti) in ["a", "b"].into_iter().enumerate() {
+        let gateway = Gateway::unconfigured();
+        gateway.engine.keep_revocations(&kept);
+        apply_revoker(&gateway, &backend, &guarded, Some(1_000));
+        let before = [[200, 200], [401, 200]][round];
+        assert_eq!(statuses(&gateway, ["a", "b"]).await, before);
+        let claim = format!("jti-{jti}");
+        gateway.engine.revoke_all(&[claim.as_bytes()]).unwrap();
+        apply_revoker(&gateway, &backend, &guarded, None);
+        apply_revoker(&gateway, &backend, &guarded, Some(1_000));
+        let after = [[401, 200], [401, 401]][round];
+        assert_eq!(statuses(&gateway, ["a", "b"]).await, after);
+    }
+    // Whoever revokes hears of what cannot be kept.
+    let gone = directory.path().join("gone");
+    std::fs::create_dir(&gone).unwrap();
+    let gateway = Gateway::unconfigured();
+    gateway.engine.keep_revocations(gone.join("revoked"));
+    apply_revoker(&gateway, &backend, &guarded, Some(1_000));
+    std::fs::remove_dir_all(&gone).unwrap();
+    let many = vec![0; 2 << 20];
+    assert!(gateway.engine.revoke_all(&[b"jti-a", &many]).is_err());
+    assert_eq!(statuses(&gateway, ["a", "b"]).await, [401, 200]);
 }
 
 #[tokio::test]

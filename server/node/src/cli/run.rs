@@ -92,6 +92,7 @@ async fn serve(arguments: &Arguments, path: &Path, document: &[u8]) -> anyhow::R
     let kind = arguments.gateway.with(arguments.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, work_dir.0.clone());
     options.krakend_path.clone_from(&arguments.krakend_bin);
+    options.revocations = Some(path.with_added_extension("revoked-tokens"));
     options.drain_timeout = GRACE;
     options.moves = match arguments.port {
         Some(_) => Moves::Ip,

@@ -25,6 +25,9 @@ impl EmbeddedRuntime {
     /// Takes the public port and answers 503 on it.
     pub(crate) async fn start(options: RuntimeOptions) -> Result<Arc<Self>, StartError> {
         let engine = Engine::new(Statistics::new());
+        if let Some(file) = &options.revocations {
+            engine.keep_revocations(file);
+        }
         Ok(Arc::new(Self {
             port: PublicPort::open(&options, engine.clone())?,
             engine,

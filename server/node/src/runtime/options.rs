@@ -52,6 +52,8 @@ pub struct RuntimeOptions {
     pub moves: Moves,
     /// A directory of this runtime's own: rendered files and process records.
     pub work_dir: PathBuf,
+    /// Where the embedded engine keeps which tokens are revoked; `None` for as long as it runs.
+    pub revocations: Option<PathBuf>,
     /// How long a KrakenD may take from SIGTERM to its end before SIGKILL.
     pub krakend_stop_timeout: Duration,
     /// How long a new KrakenD may take to answer its health check.
@@ -73,6 +75,7 @@ impl RuntimeOptions {
             listen,
             moves: Moves::Nothing,
             work_dir,
+            revocations: None,
             krakend_stop_timeout: Duration::from_secs(10),
             krakend_health_timeout: Duration::from_secs(15),
             drain_timeout: Duration::from_secs(30),

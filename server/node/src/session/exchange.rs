@@ -205,11 +205,7 @@ impl Exchange<'_> {
             }
             In::GossipKeys(ring) => return self.take_keys(&ring, state),
             In::Trust(trust) => self.take_trust(&trust, state),
-            In::Heartbeat(beat) => {
-                let level = &self.follower.group_level;
-                level.store(beat.feature_level, Ordering::Relaxed);
-                state.kept = state.term.is_none();
-            }
+            In::Heartbeat(_) => state.kept = state.term.is_none(),
             In::Drain(drain) => self.follower.desk.obey(&drain),
             In::Question(question) => self.answer(question, state),
             In::Farewell(_) => return Err(End::Left),

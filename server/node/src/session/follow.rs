@@ -1,4 +1,4 @@
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -64,8 +64,6 @@ pub struct Follower {
     pub said_goodbye: AtomicBool,
     pub desk: Arc<Desk>,
     pub said: Mutex<Said>,
-    /// The feature level that a manager told last; 0 before, and of managers that tell none.
-    pub group_level: Arc<AtomicU32>,
     /// For how old a manager's certificate may be.
     pub time: GroupTime,
 }

@@ -109,13 +109,6 @@ fn values_of_a_backend_are_judged_where_they_stand() {
         44,
     );
     refused(
-        &document("", "", ", \"sd\": \"dns\""),
-        "bad-host",
-        inner,
-        4,
-        13,
-    );
-    refused(
         &document("", "", ", \"extra_config\": {\"proxy\": {\"shadow\": 1}}"),
         "bad-option",
         &format!("{inner}/extra_config/proxy/shadow"),
@@ -146,7 +139,7 @@ fn values_of_a_backend_are_judged_where_they_stand() {
 }
 
 #[test]
-fn an_endpoint_needs_a_path_a_backend_and_a_host() {
+fn an_endpoint_needs_a_path_and_a_backend_and_better_has_a_host() {
     let endpoints = |text: &str| format!("{{\"version\": 3, \"endpoints\": [\n{text}]}}");
     refused(
         &endpoints("{\"endpoint\": \"/a\"}"),
@@ -170,9 +163,11 @@ fn an_endpoint_needs_a_path_a_backend_and_a_host() {
         1,
     );
     let no_host = endpoints("{\"endpoint\": \"/a\", \"backend\": [\n{\"url_pattern\": \"/\"}]}");
-    refused(&no_host, "no-host", "/endpoints/0/backend/0", 3, 1);
-    // A backend of KrakenD that is no HTTP server has none: there it is for KrakenD's own check to judge.
-    assert!(!check(no_host.as_bytes(), Strictness::Lenient).has_errors());
+    assert_eq!(only(&no_host, Strictness::Strict).0, "no-host");
+    // KrakenD starts with it, and so does the engine.
+    assert!(parse(no_host.as_bytes(), Strictness::Strict).is_ok());
+    let nowhere = no_host.replace("\"/\"", "\"/\", \"sd\": \"dns\"");
+    refused(&nowhere, "no-host", "/endpoints/0/backend/0", 3, 1);
 }
 
 #[test]
@@ -257,4 +252,27 @@ fn parameters_in_one_place_need_one_name_for_a_real_krakend() {
     assert_eq!(only(&text, Strictness::Strict).0, "parameter-name-conflict");
     assert!(parse(text.as_bytes(), Strictness::Strict).is_ok());
     assert!(check(text.as_bytes(), Strictness::Lenient).has_errors());
+}
+
+#[test]
+fn a_host_is_taken_as_krakend_takes_it_with_a_warning_where_it_leads_nowhere() {
+    for (backend, asked) in [
+        ("\"host\": [\"$B_HOST\"]", "http://B_HOST"),
+        ("\"host\": [\"http://h:99999\"]", "http://h:99999"),
+        (
+            "\"disable_host_sanitize\": true, \"host\": [\"$B_HOST\"]",
+            "$B_HOST",
+        ),
+    ] {
+        let text = document("", "", &format!(", {backend}"));
+        let (config, report) = parse(text.as_bytes(), Strictness::Strict).unwrap();
+        assert_eq!(config.endpoints[0].backends[0].hosts, [asked]);
+        let [finding] = report.findings.as_slice() else {
+            panic!("not one finding: {report}")
+        };
+        assert_eq!(
+            (finding.code, finding.pointer.as_str()),
+            ("bad-host", "/endpoints/0/backend/0/host/0")
+        );
+    }
 }

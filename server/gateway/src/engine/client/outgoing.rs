@@ -1,5 +1,6 @@
 //! A request's body on its way to a backend.
 
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -9,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::engine::body::ClientBody;
 
-/// Tells when it has been sent: hyper drops it then.
+/// Tells when it has been sent: it is dropped then.
 #[derive(Debug)]
 pub struct Outgoing {
     pub body: ClientBody,
@@ -18,7 +19,7 @@ pub struct Outgoing {
 
 impl Body for Outgoing {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,

@@ -1,23 +1,21 @@
 //! The connections to backends that wait for their next request: each core has its own.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use http::header::HOST;
-use http::uri::{PathAndQuery, Scheme};
+use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Body;
-use hyper::client::conn::http1::Builder;
-use hyper_util::client::legacy::connect::Connection as _;
 use rustc_hash::FxHashMap;
 use tokio::runtime::Handle;
 use tower_service::Service as _;
 
 use super::connect::Connector;
-use super::line::{Address, Answering, Line};
+use super::line::{Address, Answering, Failed, Line};
 use crate::config::Transport;
-use crate::{MAX_HEADERS, cores};
+use crate::cores;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -25,9 +23,9 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A body that can be sent.
-pub trait Sent: Body<Data: Send, Error: Into<Failure>> + Send + 'static {}
+pub trait Sent: Body<Data = Bytes, Error: Into<Failure>> + Unpin + Send + 'static {}
 
-impl<B: Body<Data: Send, Error: Into<Failure>> + Send + 'static> Sent for B {}
+impl<B: Body<Data = Bytes, Error: Into<Failure>> + Unpin + Send + 'static> Sent for B {}
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -40,13 +38,13 @@ pub enum ExchangeError {
         #[source]
         cause: Failure,
     },
+    /// A kept connection ended without a word: perhaps it was closed before the request came.
+    #[error("the connection was closed")]
+    Stale(#[source] io::Error),
     /// Whether the other end has seen the request, nobody knows.
     #[error("the connection broke")]
-    Broken(#[source] hyper::Error),
-    /// The first one with so many: another request will get it.
-    #[error("the answer has more headers than there was room for")]
-    Crowded(#[source] hyper::Error),
-    /// It lacks a scheme or a host.
+    Broken(#[source] io::Error),
+    /// It lacks a scheme or a host, or has one that leads nowhere.
     #[error("{0} is no address")]
     NoAddress(Uri),
 }
@@ -54,17 +52,13 @@ pub enum ExchangeError {
 impl ExchangeError {
     /// Whether the other end has seen nothing of the request.
     pub fn is_unsent(&self) -> bool {
-        !matches!(self, Self::Broken(_) | Self::Crowded(_))
+        !matches!(self, Self::Broken(_) | Self::Stale(_))
     }
 }
 
 /// Asks other servers over HTTP/1.1, on connections that are kept.
 pub struct Pool<B: Sent> {
     connector: Connector,
-    speaks: Builder,
-    /// Whether an answer had more headers than the parser has room for unless it is told. That costs each answer as much as the
-    /// rest of its parsing.
-    needs_room: AtomicBool,
     /// One for each core, and one for all other threads.
     shards: Box<[Arc<Shard<B>>]>,
 }
@@ -87,7 +81,7 @@ struct Waiting<B: Sent> {
 }
 
 impl<B: Sent> Pool<B> {
-    pub(super) fn new(transport: &Transport, connector: Connector, speaks: Builder) -> Self {
+    pub(super) fn new(transport: &Transport, connector: Connector) -> Self {
         let most = match transport.disable_keep_alives {
             true => 0,
             false => transport.max_idle_per_host.div_ceil(cores::number()),
@@ -100,8 +94,6 @@ impl<B: Sent> Pool<B> {
         };
         Pool {
             connector,
-            speaks,
-            needs_room: AtomicBool::new(false),
             shards: (0..=cores::number()).map(|_| Arc::new(shard())).collect(),
         }
     }
@@ -115,49 +107,37 @@ impl<B: Sent> Pool<B> {
             ..Transport::default()
         };
         let connector = Connector::new(&transport, Arc::default());
-        Self::new(&transport, connector, Builder::new())
-    }
-
-    /// How Go's client writes and reads.
-    pub(super) fn as_go() -> Builder {
-        let mut speaks = Builder::new();
-        speaks
-            .title_case_headers(true)
-            .allow_obsolete_multiline_headers_in_responses(true)
-            .ignore_invalid_headers_in_responses(true);
-        speaks
+        Self::new(&transport, connector)
     }
 
     /// Asks, and waits for the head of the answer. A kept connection that turns out to be closed is exchanged for another one.
     pub async fn request(
         &self,
-        mut request: Request<B>,
+        request: Request<B>,
     ) -> Result<Response<Answering<B>>, ExchangeError> {
-        let uri = request.uri().clone();
-        let Some(address) = Address::of(&uri) else {
-            return Err(ExchangeError::NoAddress(uri));
+        let (parts, mut body) = request.into_parts();
+        let Some(address) = Address::of(&parts.uri) else {
+            return Err(ExchangeError::NoAddress(parts.uri));
         };
         let home = &self.shards[cores::own().unwrap_or(self.shards.len() - 1)];
         loop {
             let kept = home.take(&address);
             let was_kept = kept.is_some();
-            let mut line = match kept {
+            let line = match kept {
                 Some(line) => line,
-                None => Box::pin(self.connect(&uri, address.clone(), home)).await?,
+                None => Box::pin(self.connect(&parts.uri, address.clone(), home)).await?,
             };
-            let headers = request.headers_mut();
-            headers.entry(HOST).or_insert_with(|| line.host.clone());
-            *request.uri_mut() = match line.is_proxied {
-                true => uri.clone(),
-                false => target(&uri),
-            };
-            let mut error = match line.ask(request).await {
-                Ok(answer) => return Ok(answer.map(|body| Answering::new(body, line))),
-                Err(error) => error,
-            };
-            match error.take_message() {
-                Some(unsent) if was_kept => request = unsent,
-                _ => return Err(self.broken(error.into_error())),
+            match line.ask(&parts, body).await {
+                Ok(answer) => return Ok(answer),
+                Err(Failed::Unsent(unsent)) if was_kept => body = unsent,
+                Err(Failed::Unsent(_)) => {
+                    let closed = io::ErrorKind::ConnectionReset.into();
+                    return Err(ExchangeError::Broken(closed));
+                }
+                Err(Failed::Silent(error)) if was_kept => return Err(ExchangeError::Stale(error)),
+                Err(Failed::Silent(error) | Failed::Broken(error)) => {
+                    return Err(ExchangeError::Broken(error));
+                }
             }
         }
     }
@@ -168,29 +148,14 @@ impl<B: Sent> Pool<B> {
         address: Address,
         home: &Arc<Shard<B>>,
     ) -> Result<Box<Line<B>>, ExchangeError> {
-        let host = host(to).map_err(|_| ExchangeError::NoAddress(to.clone()))?;
+        let host = host(to).ok_or_else(|| ExchangeError::NoAddress(to.clone()))?;
         let connecting = self.connector.clone().call(to.clone());
         let stream = connecting.await.map_err(|cause| ExchangeError::Connect {
             to: String::from_utf8_lossy(host.as_bytes()).into_owned(),
             cause,
         })?;
-        let is_proxied = stream.connected().is_proxied();
-        let mut speaks = self.speaks.clone();
-        if self.needs_room.load(Ordering::Relaxed) {
-            speaks.max_headers(MAX_HEADERS);
-        }
-        let spoken = speaks.handshake(stream).await;
-        let spoken = spoken.map_err(ExchangeError::Broken)?;
-        let (home, named) = (Arc::downgrade(home), (address, host));
-        Ok(Box::new(Line::new(named, is_proxied, home, spoken)))
-    }
-
-    fn broken(&self, error: hyper::Error) -> ExchangeError {
-        if !error.is_parse_too_large() || self.needs_room.swap(true, Ordering::Relaxed) {
-            return ExchangeError::Broken(error);
-        }
-        self.shards.iter().for_each(|shard| shard.close_all());
-        ExchangeError::Crowded(error)
+        let home = Arc::downgrade(home);
+        Ok(Box::new(Line::new(address, host, home, stream)))
     }
 
     /// From now on no connection outlives its request.
@@ -295,20 +260,20 @@ async fn look_after<B: Sent>(mut keeper: Keeper<B>) {
     }
 }
 
-/// What a request's first line says of an address to the server that has it.
-fn target(uri: &Uri) -> Uri {
-    let path = uri.path_and_query().cloned();
-    path.unwrap_or(PathAndQuery::from_static("/")).into()
-}
-
-fn host(uri: &Uri) -> Result<HeaderValue, http::header::InvalidHeaderValue> {
-    let host = uri.host().unwrap_or_default();
-    let usual = match uri.scheme() == Some(&Scheme::HTTPS) {
-        true => 443,
-        false => 80,
+/// What the `Host` header says of an address; `None` where no connection leads.
+fn host(uri: &Uri) -> Option<HeaderValue> {
+    let usual = match uri.scheme_str()? {
+        "http" => 80,
+        "https" => 443,
+        _ => return None,
     };
-    match uri.port_u16().filter(|port| *port != usual) {
-        Some(port) => HeaderValue::try_from(format!("{host}:{port}")),
-        None => HeaderValue::from_str(host),
-    }
+    let (host, authority) = (uri.host()?, uri.authority()?.as_str());
+    let port = authority.rsplit('@').next()?.strip_prefix(host)?;
+    let host = match uri.port_u16() {
+        // Above 65535.
+        None if port.len() > 1 => return None,
+        Some(port) if port != usual => HeaderValue::try_from(format!("{host}:{port}")),
+        _ => HeaderValue::from_str(host),
+    };
+    host.ok()
 }

@@ -35,14 +35,14 @@ pub struct Hop {
     pub headers: HeaderMap,
 }
 
-/// Where an answer sends its reader.
-pub fn location(status: StatusCode, headers: &HeaderMap, had_body: bool) -> Option<&HeaderValue> {
-    let leads_on = match status.as_u16() {
-        301..=303 => true,
-        // The body is gone and cannot be sent again.
-        307 | 308 => !had_body,
-        _ => false,
-    };
+/// Whether the next request is the same, with its body; otherwise none after it has one, either.
+pub fn keeps_body(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 307 | 308)
+}
+
+/// Where an answer sends its reader. `is_gone` is whether there was a body that cannot be sent again.
+pub fn location(status: StatusCode, headers: &HeaderMap, is_gone: bool) -> Option<&HeaderValue> {
+    let leads_on = matches!(status.as_u16(), 301..=303) || keeps_body(status) && !is_gone;
     let location = headers.get(header::LOCATION).filter(|_| leads_on)?;
     (!location.is_empty()).then_some(location)
 }

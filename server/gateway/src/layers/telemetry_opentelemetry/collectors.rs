@@ -40,6 +40,26 @@ const LATE: &str = "it does not answer in time";
 const METRICS: u8 = 1;
 const SPANS: u8 = 2;
 
+/// What sends to a collector. The builders for metrics and for spans are alike, and have no trait in common.
+macro_rules! exporter {
+    ($kind:ident, $collector:ident, $path:literal) => {
+        match $collector.use_http {
+            true => $kind::builder()
+                .with_http()
+                .with_http_client(Post::default())
+                .with_protocol(Protocol::HttpBinary)
+                .with_endpoint($collector.address() + $path)
+                .with_timeout(SENT_WITHIN)
+                .build(),
+            false => $kind::builder()
+                .with_tonic()
+                .with_endpoint($collector.address())
+                .with_timeout(SENT_WITHIN)
+                .build(),
+        }
+    };
+}
+
 /// How a collector does. One outage is one line in the log.
 struct Health {
     name: String,
@@ -133,21 +153,7 @@ fn send_metrics(
     mut configuration: watch::Receiver<()>,
     health: Arc<Health>,
 ) -> Result<(), ExporterBuildError> {
-    let exporter = MetricExporter::builder();
-    let exporter = match collector.use_http {
-        true => exporter
-            .with_http()
-            .with_http_client(Post::default())
-            .with_protocol(Protocol::HttpBinary)
-            .with_endpoint(collector.address() + "/v1/metrics")
-            .with_timeout(SENT_WITHIN)
-            .build()?,
-        false => exporter
-            .with_tonic()
-            .with_endpoint(collector.address())
-            .with_timeout(SENT_WITHIN)
-            .build()?,
-    };
+    let exporter = exporter!(MetricExporter, collector, "/v1/metrics")?;
     tokio::spawn(async move {
         loop {
             let is_over = timeout(period, configuration.changed()).await.is_ok();
@@ -207,21 +213,7 @@ fn send_spans(
     configuration: watch::Receiver<()>,
     health: &Arc<Health>,
 ) -> Result<Queue, ExporterBuildError> {
-    let exporter = SpanExporter::builder();
-    let mut exporter = match collector.use_http {
-        true => exporter
-            .with_http()
-            .with_http_client(Post::default())
-            .with_protocol(Protocol::HttpBinary)
-            .with_endpoint(collector.address() + "/v1/traces")
-            .with_timeout(SENT_WITHIN)
-            .build()?,
-        false => exporter
-            .with_tonic()
-            .with_endpoint(collector.address())
-            .with_timeout(SENT_WITHIN)
-            .build()?,
-    };
+    let mut exporter = exporter!(SpanExporter, collector, "/v1/traces")?;
     exporter.set_resource(resource);
     let (spans, waiting) = mpsc::channel(MAX_WAITING);
     let lost = Arc::<AtomicU64>::default();

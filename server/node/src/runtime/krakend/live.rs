@@ -9,8 +9,7 @@ use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{Either, Empty};
-use hyper::body::Incoming;
-use krakend_gateway::{Answering, ClientIpRules, ExchangeError, Pool, RouteTable};
+use krakend_gateway::{Answering, ClientIpRules, ExchangeError, Incoming, Pool, RouteTable};
 use tokio::sync::Notify;
 
 use super::collect::Counters;

@@ -7,8 +7,8 @@ use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
 use http_body_util::{Either, Empty, Full};
-use hyper::body::{Body, Incoming};
-use krakend_gateway::{Answering, ExchangeError};
+use hyper::body::Body;
+use krakend_gateway::{Answering, ExchangeError, Incoming};
 
 use super::exchange::{DoorBody, Exchange, TrackedBody};
 use super::headers::{prepare_request, strip_hop_by_hop};

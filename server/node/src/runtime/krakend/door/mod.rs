@@ -13,8 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Request, Response};
-use hyper::body::Incoming;
-use krakend_gateway::{Handler, Statistics};
+use krakend_gateway::{Handler, Incoming, Statistics};
 
 use super::shared::Shared;
 use exchange::DoorBody;

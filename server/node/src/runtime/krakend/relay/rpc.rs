@@ -123,27 +123,46 @@ impl Filter {
                 target,
                 revocations,
             } => ask(gateway, target, revocations, method, input).await,
-            Self::Engine(engine) => ask_engine(engine, method, input),
+            Self::Engine(engine) => {
+                let (engine, method, input) = (engine.clone(), method.to_owned(), input.to_vec());
+                let asking = move || ask_engine(&engine, &method, &input);
+                let asked = tokio::task::spawn_blocking(asking).await;
+                asked.unwrap_or_else(|error| Err(error.to_string()))
+            }
         }
     }
 }
 
+/// Waits for the disk.
 fn ask_engine(engine: &Engine, method: &str, input: &[u8]) -> Answer {
     let mut fields = Fields(input);
-    let count = fields.uint().filter(|field| *field == 1);
-    let count = count.and_then(|_| fields.uint()).unwrap_or(0);
-    let claims = (0..count).map_while(|_| fields.bytes());
+    let is_given = fields.uint() == Some(1);
+    if method == UNION {
+        let filter = fields.bytes().filter(|_| is_given).unwrap_or_default();
+        let full = engine.revoke_filter(filter);
+        let full = full.map_err(|error| error.to_string())?;
+        // Go turns the bytes of a float round, and leaves out what is zero.
+        let bits = full.to_bits().swap_bytes();
+        let output = match bits {
+            0 => Value::default(),
+            bits => Value::default().uint(1).uint(bits),
+        };
+        return Ok(output.uint(0).0);
+    }
+    let count = fields.uint().filter(|_| is_given).unwrap_or(0);
+    let claims: Vec<_> = (0..count).map_while(|_| fields.bytes()).collect();
     let numbers: Vec<u64> = match method {
         ADD => {
-            let added = claims.filter(|claim| engine.revoke(claim)).count() as u64;
+            let added = engine.revoke_all(&claims);
+            added.map_err(|error| error.to_string())?;
             // A signed number: its lowest bit is the sign.
-            vec![added << 1]
+            vec![(claims.len() as u64) << 1]
         }
-        CHECK => {
-            let revoked: Vec<_> = claims.map(|it| u64::from(engine.is_revoked(it))).collect();
+        _ => {
+            let revoked = claims.iter().map(|it| u64::from(engine.is_revoked(it)));
+            let revoked: Vec<_> = revoked.collect();
             [&[revoked.len() as u64], &revoked[..]].concat()
         }
-        _ => return Err("the embedded gateway takes single tokens and no filters".into()),
     };
     // Go leaves out what is zero.
     let fields = match numbers[0] {

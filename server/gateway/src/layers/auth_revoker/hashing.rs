@@ -1,0 +1,121 @@
+//! Where a filter notes a claim: as KrakenD's does, so that it takes whole filters of KrakenD's, and is wrong where that one is.
+
+use md5::{Digest as _, Md5};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+/// `hash_name`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hashing {
+    /// One hash gives all places.
+    Optimal,
+    /// Several hashes, each with one place or two.
+    Default,
+}
+
+impl Hashing {
+    pub fn named(name: &str) -> Option<Self> {
+        match name {
+            "optimal" => Some(Hashing::Optimal),
+            "default" => Some(Hashing::Default),
+            _ => None,
+        }
+    }
+
+    /// The places of a claim, for a filter that takes `hashes` of them. They are to be taken modulo its length.
+    pub fn places(self, claim: &[u8], hashes: u64) -> impl Iterator<Item = u64> {
+        let (first, step) = match self {
+            Hashing::Optimal => {
+                let [first, step] = fnv128(claim);
+                (first, step)
+            }
+            Hashing::Default => (0, 0),
+        };
+        let several = match self {
+            Hashing::Optimal => Vec::new(),
+            Hashing::Default => several(claim, hashes),
+        };
+        let one = (0..hashes).filter(move |_| self == Hashing::Optimal);
+        let one = one.map(move |at| first.wrapping_add(at.wrapping_mul(step)));
+        one.chain(several)
+    }
+}
+
+type Hash = fn(&[u8]) -> Vec<u64>;
+
+fn several(claim: &[u8], hashes: u64) -> Vec<u64> {
+    let hashers: [Hash; 5] = [
+        |claim| words(&Md5::digest(claim)),
+        |claim| words(&crc64(claim).to_be_bytes()),
+        |claim| words(digest(&SHA1_FOR_LEGACY_USE_ONLY, claim).as_ref()),
+        |claim| words(&fnv64(claim).to_be_bytes()),
+        |claim| fnv128(claim).to_vec(),
+    ];
+    let hashers = hashers.iter().zip(0..hashes);
+    hashers.flat_map(|(hash, _)| hash(claim)).collect()
+}
+
+/// What is left over at the end is in none.
+fn words(hash: &[u8]) -> Vec<u64> {
+    let (words, _) = hash.as_chunks();
+    words.iter().copied().map(u64::from_le_bytes).collect()
+}
+
+/// FNV-1 with 128 bits.
+fn fnv128(claim: &[u8]) -> [u64; 2] {
+    const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;
+    let hash = claim.iter().fold(BASIS, |hash, byte| {
+        hash.wrapping_mul(PRIME) ^ u128::from(*byte)
+    });
+    [
+        ((hash >> 64) as u64).swap_bytes(),
+        (hash as u64).swap_bytes(),
+    ]
+}
+
+/// FNV-1 with 64 bits.
+fn fnv64(claim: &[u8]) -> u64 {
+    const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0100_0000_01b3;
+    claim.iter().fold(BASIS, |hash, byte| {
+        hash.wrapping_mul(PRIME) ^ u64::from(*byte)
+    })
+}
+
+/// With the polynomial of ECMA-182.
+fn crc64(claim: &[u8]) -> u64 {
+    const POLYNOMIAL: u64 = 0xc96c_5795_d787_0f42;
+    let sum = claim.iter().fold(!0, |sum, byte| {
+        (0..8).fold(sum ^ u64::from(*byte), |sum, _| match sum & 1 {
+            1 => (sum >> 1) ^ POLYNOMIAL,
+            _ => sum >> 1,
+        })
+    });
+    !sum
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_those_of_krakend() {
+        // As KrakenD's own functions give them.
+        let (first, step) = (5_753_774_045_521_591_537, 5_060_068_897_998_798_960);
+        let optimal: Vec<_> = Hashing::Optimal.places(b"jti-a", 2).collect();
+        assert_eq!(optimal, [first, first + step]);
+        let several: Vec<_> = Hashing::Default.places(b"jti-a", 9).collect();
+        let expected = [
+            11_845_063_593_654_613_451,
+            10_868_136_231_520_066_978,
+            5_252_242_319_670_031_132,
+            13_522_702_142_001_401_332,
+            17_441_057_984_100_872_007,
+            14_885_350_128_757_078_350,
+            first,
+            step,
+        ];
+        assert_eq!(several, expected);
+        assert_eq!(Hashing::Default.places(b"jti-a", 2).count(), 3);
+    }
+}

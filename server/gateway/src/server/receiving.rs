@@ -1,0 +1,168 @@
+//! The body of the request that is being answered, on its way from the client to whoever reads it.
+
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+
+use super::incoming::{Incoming, late_body};
+use super::session::Session;
+use crate::http1::{self, Feed, Length, RequestHead};
+
+const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
+/// What a client may send before its turn. More waits in its socket.
+const MOST_AHEAD: usize = 64 * 1024;
+/// What is read of a body that nobody wants, so that the connection can go on. As in Go.
+const MOST_SKIPPED: u64 = 256 * 1024;
+const SKIPPED_WITHIN: Duration = Duration::from_secs(75);
+
+pub(super) struct Receiving {
+    length: Length,
+    /// `None` when the reader has everything, or an error.
+    feed: Option<Feed>,
+    awaits_continue: bool,
+    /// When all of it must have come.
+    until: Option<Instant>,
+}
+
+impl Receiving {
+    pub(super) fn new(head: &RequestHead, until: Option<Instant>) -> (Self, Incoming) {
+        let mut receiving = Self {
+            length: head.length,
+            feed: None,
+            awaits_continue: head.awaits_continue,
+            until,
+        };
+        if receiving.length.is_over() {
+            return (receiving, Incoming::Nothing);
+        }
+        let (feed, upload) = http1::upload(head.length.left());
+        receiving.feed = Some(feed);
+        (receiving, Incoming::Http1(upload))
+    }
+
+    /// Ready when the reader got something, or the client has gone.
+    pub(super) fn poll<S: AsyncRead + AsyncWrite + Unpin>(
+        &mut self,
+        session: &mut Session<S>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        match &self.feed {
+            Some(feed) if feed.is_wanted(cx) && !feed.is_abandoned() => {}
+            _ => return watch(session, cx),
+        }
+        if std::mem::take(&mut self.awaits_continue) {
+            session.out.small().extend_from_slice(CONTINUE);
+        }
+        ready!(session.out.poll_write(&mut session.stream, cx))?;
+        ready!(Pin::new(&mut session.stream).poll_flush(cx))?;
+        let piece = match self.poll_piece(session, cx) {
+            Poll::Ready(piece) => piece,
+            Poll::Pending if session.is_late(self.until, cx) => Err(late_body()),
+            Poll::Pending => return Poll::Pending,
+        };
+        let Some(feed) = &self.feed else {
+            return Poll::Pending;
+        };
+        match piece {
+            Ok(Some(piece)) => {
+                feed.give(piece);
+                if self.length.is_over() {
+                    feed.end(Ok(()));
+                    self.feed = None;
+                }
+            }
+            Ok(None) => {
+                feed.end(Ok(()));
+                self.feed = None;
+            }
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                return Poll::Ready(Err(error));
+            }
+            Err(error) => {
+                feed.end(Err(error));
+                self.feed = None;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// The next piece; `None` at the end.
+    fn poll_piece<S: AsyncRead + Unpin>(
+        &mut self,
+        session: &mut Session<S>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Option<bytes::Bytes>>> {
+        loop {
+            let piece = self.length.take(&mut session.read)?;
+            if piece.is_some() || self.length.is_over() {
+                return Poll::Ready(Ok(piece));
+            }
+            if ready!(http1::fill(
+                &mut session.stream,
+                &mut session.read,
+                self.length.room(),
+                cx
+            ))? == 0
+            {
+                return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
+            }
+        }
+    }
+
+    /// Whether little enough is left, or comes, for the next request to follow.
+    pub(super) fn has_little_left(&mut self, read: &mut BytesMut) -> bool {
+        let is_read = self.feed.as_ref().is_some_and(|feed| !feed.is_abandoned());
+        // The answer comes: nothing may stand in the midst of it.
+        let awaits_continue = std::mem::take(&mut self.awaits_continue);
+        if is_read || awaits_continue {
+            return false;
+        }
+        while let Ok(Some(_)) = self.length.take(read) {}
+        self.length.left().is_some_and(|left| left <= MOST_SKIPPED)
+    }
+
+    /// Reads the rest for nobody.
+    pub(super) fn poll_skip<S: AsyncRead + Unpin>(
+        &mut self,
+        session: &mut Session<S>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        while !self.length.is_over() {
+            let until = *self
+                .until
+                .get_or_insert_with(|| Instant::now() + SKIPPED_WITHIN);
+            match self.poll_piece(session, cx) {
+                Poll::Ready(piece) => drop(piece?),
+                Poll::Pending if session.is_late(Some(until), cx) => {
+                    return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+                }
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Reads ahead, which shows when a client goes away. Ready then alone.
+fn watch<S: AsyncRead + Unpin>(
+    session: &mut Session<S>,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<()>> {
+    while session.read.len() < MOST_AHEAD {
+        if ready!(http1::fill(
+            &mut session.stream,
+            &mut session.read,
+            http1::HEAD_ROOM,
+            cx
+        ))? == 0
+        {
+            return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
+        }
+    }
+    Poll::Pending
+}

@@ -1,0 +1,251 @@
+//! A client's connection over HTTP/1: one request after the other.
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use http::Request;
+use hyper::body::Body;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::{Instant, Sleep};
+
+use super::Handler;
+use super::activity::Activity;
+use super::connection::Client;
+use super::receiving::Receiving;
+use super::settings::Port;
+use crate::http1::{self, Flaw, Out, RequestHead, Sending};
+
+/// A head that takes longer is given up where the configuration names no limit. One that has not begun may take for ever.
+const HEAD_WITHIN: Duration = Duration::from_secs(75);
+const SEES_ANSWER_WITHIN: Duration = Duration::from_millis(500);
+
+/// How long a client may take; `None` for ever.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Limits {
+    /// For a request's head. Where there is a limit, the first one begins with the connection, as in Go.
+    pub(super) head: Option<Duration>,
+    /// For a request with its body.
+    pub(super) request: Option<Duration>,
+    /// From a request's head to the end of its answer.
+    pub(super) answer: Option<Duration>,
+}
+
+pub(super) struct Session<S> {
+    pub(super) stream: S,
+    /// Not taken yet.
+    pub(super) read: BytesMut,
+    /// Where the search for the end of a head goes on.
+    seen: usize,
+    pub(super) out: Out,
+    limits: Limits,
+    max_head_bytes: usize,
+    activity: Arc<Activity>,
+    /// When the request that is being read did; at first the connection.
+    began: Option<Instant>,
+    /// For the limit that comes next.
+    timer: Option<Pin<Box<Sleep>>>,
+    /// The client still sends a request that has its answer.
+    is_cut: bool,
+}
+
+impl<S> Session<S> {
+    /// Whether a moment has come. If not, the task is woken then.
+    pub(super) fn is_late(&mut self, until: Option<Instant>, cx: &mut Context<'_>) -> bool {
+        let Some(until) = until else {
+            self.timer = None;
+            return false;
+        };
+        let timer = &mut self.timer;
+        let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
+        if timer.deadline() != until {
+            timer.as_mut().reset(until);
+        }
+        timer.as_mut().poll(cx).is_ready()
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
+    pub(super) fn new(stream: S, port: &Port, activity: Arc<Activity>) -> Self {
+        Self {
+            stream,
+            read: BytesMut::new(),
+            seen: 0,
+            out: Out::default(),
+            limits: port.limits,
+            max_head_bytes: port.max_head_bytes,
+            activity,
+            began: port.limits.head.map(|_| Instant::now()),
+            timer: None,
+            is_cut: false,
+        }
+    }
+
+    /// Answers requests until the connection ends, or is over.
+    pub(super) async fn run<H: Handler>(&mut self, client: &Client<H>) -> io::Result<()> {
+        loop {
+            let head = poll_fn(|cx| self.poll_head(client, cx)).await?;
+            let head = match head {
+                None => return Ok(()),
+                Some(Ok(head)) => head,
+                Some(Err(flaw)) => return self.refuse(flaw).await,
+            };
+            let _busy = self.activity.begin();
+            if !self.answer(client, head).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The next request's head. `None` when none will come.
+    fn poll_head<H: Handler>(
+        &mut self,
+        client: &Client<H>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Option<Result<RequestHead, Flaw>>>> {
+        loop {
+            // Line breaks between requests mean nothing.
+            while let Some(b'\r' | b'\n') = self.read.first() {
+                self.read.advance(1);
+                self.seen = 0;
+            }
+            // Such as the beginning of TLS, which has no line to wait for.
+            if self
+                .read
+                .first()
+                .is_some_and(|byte| !byte.is_ascii_graphic())
+            {
+                return Poll::Ready(Ok(Some(Err(Flaw::Malformed))));
+            }
+            let end = http1::end_of_head(&self.read, &mut self.seen);
+            if end.unwrap_or(self.read.len()) > self.max_head_bytes {
+                return Poll::Ready(Ok(Some(Err(Flaw::TooLarge))));
+            }
+            if let Some(end) = end {
+                let head = self.read.split_to(end).freeze();
+                self.seen = 0;
+                return Poll::Ready(Ok(Some(http1::read_request(&head))));
+            }
+            if self.read.is_empty() && client.is_over() {
+                return Poll::Ready(Ok(None));
+            }
+            match http1::fill(&mut self.stream, &mut self.read, http1::HEAD_ROOM, cx) {
+                Poll::Ready(Ok(0)) if self.read.is_empty() => return Poll::Ready(Ok(None)),
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
+                Poll::Ready(Ok(_)) => {}
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                Poll::Pending => return self.poll_late_head(cx),
+            }
+        }
+    }
+
+    /// Waits for a head as long as there is time.
+    fn poll_late_head<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if !self.read.is_empty() {
+            self.activity.touch();
+            self.began.get_or_insert_with(Instant::now);
+        }
+        let limit = self.limits.head.unwrap_or(HEAD_WITHIN);
+        let until = self.began.map(|began| began + limit);
+        match self.is_late(until, cx) {
+            true => Poll::Ready(Err(late("the client took too long to send a request"))),
+            false => Poll::Pending,
+        }
+    }
+
+    /// True when another request may follow.
+    async fn answer<H: Handler>(
+        &mut self,
+        client: &Client<H>,
+        head: RequestHead,
+    ) -> io::Result<bool> {
+        let answer_until = self.limits.answer.map(|limit| Instant::now() + limit);
+        let began = self.began.take();
+        let request_until = self.limits.request;
+        let request_until = request_until.map(|limit| began.unwrap_or_else(Instant::now) + limit);
+        let (mut receiving, body) = Receiving::new(&head, request_until);
+        let (method, version) = (head.parts.method.clone(), head.parts.version);
+        let mut answering = pin!(client.answer(Request::from_parts(head.parts, body)));
+        let answer = poll_fn(|cx| {
+            loop {
+                if let Poll::Ready(answer) = answering.as_mut().poll(cx) {
+                    return Poll::Ready(io::Result::Ok(answer));
+                }
+                // The answer may wait for it.
+                ready!(receiving.poll(self, cx))?;
+            }
+        });
+        let answer = answer.await??;
+        let is_read = receiving.has_little_left(&mut self.read);
+        self.is_cut = !is_read;
+        let mut is_kept = head.is_kept && is_read && !client.is_ending();
+        let (mut parts, body) = answer.into_parts();
+        let (size, out) = (body.size_hint().exact(), self.out.small());
+        let sizing = http1::write_answer(&mut parts, size, (&method, version), &mut is_kept, out);
+        if answer_until.is_some_and(|until| Instant::now() >= until) {
+            return Err(late(LATE_ANSWER));
+        }
+        let mut sending = Sending::new(body, sizing);
+        poll_fn(|cx| {
+            while sending
+                .poll(&mut self.out, &mut self.stream, cx)?
+                .is_pending()
+            {
+                if let Poll::Ready(gone_on) = receiving.poll(self, cx) {
+                    gone_on?;
+                } else if self.is_late(answer_until, cx) {
+                    return Poll::Ready(Err(late(LATE_ANSWER)));
+                } else {
+                    return Poll::Pending;
+                }
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await?;
+        if is_kept {
+            poll_fn(|cx| receiving.poll_skip(self, cx)).await?;
+        }
+        Ok(is_kept)
+    }
+
+    /// Says what is wrong, as Go's server does, and ends.
+    async fn refuse(&mut self, flaw: Flaw) -> io::Result<()> {
+        let text = match flaw {
+            Flaw::Encoding => "Unsupported transfer encoding".to_owned(),
+            flaw => flaw.to_string(),
+        };
+        let answer = match flaw {
+            Flaw::Expectation => {
+                format!("HTTP/1.1 {flaw}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+            }
+            _ => format!(
+                "HTTP/1.1 {flaw}\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n{text}"
+            ),
+        };
+        self.is_cut = true;
+        self.stream.write_all(answer.as_bytes()).await
+    }
+
+    /// Ends a connection. A client that still sends would lose the last answer with it, so it gets a moment to see it, as from Go's
+    /// server.
+    pub(super) async fn close(mut self) {
+        let ending = async {
+            // Over TLS that is a message, which a client that reads nothing does not take.
+            if self.stream.shutdown().await.is_ok() && self.is_cut {
+                let mut nobody = tokio::io::sink();
+                let _ = tokio::io::copy(&mut self.stream, &mut nobody).await;
+            }
+        };
+        let _ = tokio::time::timeout(SEES_ANSWER_WITHIN, ending).await;
+    }
+}
+
+const LATE_ANSWER: &str = "an answer took longer than write_timeout";
+
+fn late(what: &str) -> io::Error {
+    io::Error::new(ErrorKind::TimedOut, what)
+}
