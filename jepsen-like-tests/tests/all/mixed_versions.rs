@@ -1,6 +1,8 @@
 //! Managers of this version beside those of an earlier one: programs from `KRAKEND_PREVIOUS_BIN`, else the same program, told not
 //! to know its newest feature level. `server/raft/tests/all/formats.rs` holds what a group that is held at a level may write.
 
+mod stored;
+
 use anyhow::{Result, ensure};
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::wait::{Seen, until};

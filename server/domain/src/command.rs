@@ -5,8 +5,8 @@ use uuid::Uuid;
 use crate::{
     AuditActor, BackupReport, Chunk, Digest, FileDrift, FleetName, GatewayKind, GossipKeyId,
     GossipKeyRecord, JoinTokenRecord, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
-    NodeCertificate, NodeId, NodeState, Sample, SampleStream, SecretId, TokenId, TokenRecord,
-    TokenScope,
+    NodeCertificate, NodeId, NodeState, RELEASED_LEVEL, Sample, SampleStream, SecretId, TokenId,
+    TokenRecord, TokenScope,
 };
 
 /// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
@@ -16,6 +16,10 @@ pub struct LogEntry {
     pub time_ms: Millis,
     pub command: Command,
 }
+
+/// Of this there is nothing, so it cannot be read.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Unreleased {}
 
 /// Every way in which the cluster's state can change. Append variants at the end: the position is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -169,12 +173,8 @@ pub enum Command {
         /// Why it does not verify there.
         problem: Option<String>,
     },
-    /// A node said goodbye in gossip because it met no leader. Its seat is held, as after any clean stop.
-    NodeLeft {
-        node_id: NodeId,
-        from: NodeState,
-        from_since_ms: Millis,
-    },
+    /// Keeps the place of a command that no release wrote.
+    Former(Unreleased),
     /// A node has a session, but gossip does not reach it, or does again.
     ReportGossip {
         node_id: NodeId,
@@ -278,28 +278,33 @@ impl Command {
     /// The feature level from which on every voter can apply it. A leader proposes it only from then on.
     pub fn needs_level(&self) -> u32 {
         match self {
-            Self::ConfirmClock { .. } | Self::ResetClock { .. } | Self::ReportClock { .. } => 2,
-            Self::UseSecret { .. } | Self::RecordCertificate { .. } => 3,
-            // Leases were not renewed before.
-            Self::RenewLease { .. }
+            Self::DeclareFleet { .. } => 11,
+            Self::ConfirmClock { .. }
+            | Self::ResetClock { .. }
+            | Self::ReportClock { .. }
+            | Self::UseSecret { .. }
+            | Self::RecordCertificate { .. }
+            | Self::RenewLease { .. }
             | Self::ReportLicense { .. }
-            | Self::NodeLeft { .. }
             | Self::ReportGossip { .. }
             | Self::InstallGossipKey(_)
             | Self::UseGossipKey { .. }
             | Self::RemoveGossipKey { .. }
-            | Self::AcknowledgeKeyring { .. } => 4,
-            Self::SetStatisticsLimit { .. }
+            | Self::AcknowledgeKeyring { .. }
+            | Self::SetStatisticsLimit { .. }
             | Self::ReportExport { .. }
-            | Self::SetMetricsAddress { .. } => 5,
-            Self::RecordAction { .. } | Self::CreateScopedToken { .. } => 5,
-            Self::Audited { command, .. } => command.needs_level().max(5),
-            Self::DrainNode { .. } | Self::ReportRestart { .. } | Self::ReportDrift { .. } => 5,
-            Self::PruneVersions { .. } => 7,
-            Self::RemoveFleet { .. } | Self::ReturnLease { .. } => 8,
-            Self::DeclareFleet { .. } => 11,
+            | Self::SetMetricsAddress { .. }
+            | Self::RecordAction { .. }
+            | Self::CreateScopedToken { .. }
+            | Self::DrainNode { .. }
+            | Self::ReportRestart { .. }
+            | Self::ReportDrift { .. }
+            | Self::PruneVersions { .. }
+            | Self::RemoveFleet { .. }
+            | Self::ReturnLease { .. } => RELEASED_LEVEL,
+            Self::Audited { command, .. } => command.needs_level().max(RELEASED_LEVEL),
             Self::Idempotent { command, .. } => command.needs_level(),
-            // Raising is how a group gets to where it may use what is new.
+            // What a group writes while it forms. Raising is how it gets to all the rest.
             _ => 1,
         }
     }

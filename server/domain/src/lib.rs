@@ -75,8 +75,7 @@ pub use state::{
     ClusterState, DEFAULT_KEEP_VERSIONS, Fleet, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS, Meta,
 };
 pub use statistics::{
-    BackendCell, BackendSample, EndpointCell, EndpointSample, NodeWindow, RecentSample, Sample,
-    SampleStream, WINDOW_MS, WindowKey,
+    BackendSample, EndpointSample, RecentSample, Sample, SampleStream, WINDOW_MS, WindowKey,
 };
 pub use token::{JoinRole, JoinTokenRecord, Role, TokenRecord, TokenScope};
 pub use topic::{Changes, Topic};
@@ -84,6 +83,9 @@ pub use version::VersionRecord;
 
 /// Highest feature level that this program supports: the newest commands and formats that it can apply.
 pub const FEATURE_LEVEL: u32 = 11;
+
+/// Feature level of the first release, which every program supports.
+pub const RELEASED_LEVEL: u32 = 10;
 
 /// UTC time in milliseconds since 1970.
 pub type Millis = u64;

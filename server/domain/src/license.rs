@@ -19,7 +19,8 @@ pub struct Claims {
     pub subscriber: String,
     pub level: String,
     pub max_nodes: u32,
-    /// Names for people; they limit nothing.
+    /// Names for people. They limit nothing, only the number of nodes does: what works without a licence must not be taken from
+    /// those who buy one.
     pub features: Vec<String>,
     pub not_before_ms: Millis,
     pub expires_ms: Millis,

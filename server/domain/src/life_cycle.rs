@@ -135,7 +135,6 @@ pub fn plan_life_cycle(
     now: Millis,
     settings: &LifeCycleSettings,
 ) -> Vec<Command> {
-    let level = state.meta().feature_level;
     let step = |node: &NodeRecord| {
         let seen = observed.get(&node.id).copied().unwrap_or_default();
         let noted = state.note(node.id).is_some();
@@ -146,23 +145,9 @@ pub fn plan_life_cycle(
         steps.into_iter().flatten()
     };
     let steps = state.nodes().flat_map(step);
-    let steps = steps.map(|step| match step {
-        Command::ReturnLease {
-            node_id,
-            until_ms,
-            hold_seat,
-        } => {
-            // Below its level a goodbye for good cannot tell that it comes too late.
-            let hold_seat = hold_seat || step.needs_level() > level;
-            state.goodbye(node_id, until_ms, hold_seat)
-        }
-        step => step,
-    });
-    steps
-        .filter(|step| step.needs_level() <= level)
-        // Nobody is reaped on the word of a clock that jumped.
-        .filter(|step| state.clock_hold().is_none() || !reaps(step))
-        .collect()
+    // Nobody is reaped on the word of a clock that jumped.
+    let is_held = state.clock_hold().is_some();
+    steps.filter(|step| !is_held || !reaps(step)).collect()
 }
 
 fn reaps(step: &Command) -> bool {

@@ -15,6 +15,7 @@ pub enum RecordKey {
     License,
     Token(TokenId),
     JoinToken(TokenId),
+    /// A node's minute of statistics, of a group that forms.
     Window(WindowKey),
     Event(u64, u32),
     Idempotency(String),
@@ -41,7 +42,7 @@ pub enum RecordKey {
     Keyring,
     /// The revision of the key ring that a node holds.
     KeyringHeld(NodeId),
-    /// A window of statistics, from feature level 5 on.
+    /// A window of statistics.
     Series(SeriesKey),
     /// How far windows have been folded, and how much room they have.
     SeriesMeta,
@@ -57,11 +58,11 @@ pub enum RecordKey {
     Drain(NodeId),
     /// A gateway's file that is not what its node wrote.
     Drift(NodeId),
-    /// Ids that were members of the group, from feature level 6 on.
+    /// Ids that were members of the group.
     RemovedManagers,
-    /// Where a node was before it moved, from feature level 7 on.
+    /// Where a node was before it moved.
     NodeMove(NodeId),
-    /// Who a removed node was, from feature level 9 on.
+    /// Who a removed node was.
     FormerNode(NodeId),
     /// Which gateway a fleet is meant for, from feature level 11 on.
     FleetGateway(FleetName),

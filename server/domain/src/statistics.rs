@@ -22,7 +22,7 @@ pub struct Sample {
     pub end_ms: Millis,
     pub endpoints: Vec<EndpointSample>,
     pub backends: Vec<BackendSample>,
-    /// Open at the end; programs before feature level 5 count those that were accepted.
+    /// Open at the end.
     pub connections: u64,
     pub memory_bytes: u64,
     /// CPU time spent in the interval by node and gateway.
@@ -36,8 +36,7 @@ pub struct Sample {
 pub struct EndpointSample {
     pub endpoint: String,
     pub method: String,
-    /// Requests by status code.
-    /// From feature level 6 on bytes stand beside them, see [`EndpointSample::BYTES_SENT`].
+    /// Requests by status code, and bytes beside them, see [`EndpointSample::BYTES_SENT`].
     pub status: Vec<(u16, u64)>,
     pub latency: Sketch,
 }
@@ -73,7 +72,7 @@ pub struct WindowKey {
     pub node_id: NodeId,
 }
 
-/// What one node did in one window.
+/// What one node did in one window, as groups that form store it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeWindow {
     /// By endpoint and method.

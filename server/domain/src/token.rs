@@ -22,7 +22,7 @@ pub struct TokenRecord {
     pub expires_ms: Option<Millis>,
 }
 
-/// What narrows a token's role.
+/// What narrows a token's role. A record of its own, because the stored form of [`TokenRecord`] cannot grow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenScope {
     /// It changes these fleets and what belongs to them, and nothing else; empty: no such bound. Reading is not bound.

@@ -32,7 +32,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Folder and names of the dependencies of each crate, dev-dependencies left out.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 17] = [
+    const CRATES: [&str; 16] = [
         "server/domain",
         "server/api",
         "server/log",
@@ -47,7 +47,6 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         "server/manager",
         "server/bench",
         "web",
-        "web/macro",
         "jepsen-like-tests",
         "deploy/xtask",
     ];
@@ -119,8 +118,7 @@ fn the_dashboard_sees_the_api_only_and_the_black_box_sees_nothing() {
         names.dedup();
         names
     };
-    assert_eq!(ours("web"), ["krakend-api", "krakend-view-macro"]);
-    assert!(ours("web/macro").is_empty());
+    assert_eq!(ours("web"), ["krakend-api"]);
     assert!(ours("jepsen-like-tests").is_empty());
     assert!(ours("deploy/xtask").is_empty());
 }

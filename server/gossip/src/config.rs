@@ -28,7 +28,7 @@ use crate::GossipError;
 ///   and meanwhile it asks the suspect every 200 ms. The time of a suspicion
 ///   therefore need not grow with the pool: it need not cover the spread of
 ///   the refutation to all, only one answer to those who judge.
-/// - `cargo xtask bench gossip` measures all this; ARCHITECTURE.md has its
+/// - `cargo xtask bench gossip` measures all this; `server/bench/FIGURES.md` has the
 ///   figures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {

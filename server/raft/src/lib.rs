@@ -36,6 +36,6 @@ pub use offline::{
     BackupContents, BackupMeta, Founded, Frozen, KindSize, OfflineError, RestoreOrder, Survey,
     SurveyedMember, read_backup, recover, restore, survey, verify_backup,
 };
-pub use supported::supported_level;
+pub use supported::{LevelError, check_level, supported_level};
 pub use timers::Timers;
 pub use types::ManagerNode;

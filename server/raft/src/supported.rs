@@ -1,4 +1,30 @@
-use krakend_domain::FEATURE_LEVEL;
+use krakend_domain::{FEATURE_LEVEL, RELEASED_LEVEL};
+
+/// A group that this program cannot go on with.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LevelError {
+    #[error(
+        "the group uses feature level {level}, this version supports {supported}: start a newer version; there is no way back below that level"
+    )]
+    Newer { level: u32, supported: u32 },
+    #[error(
+        "the group uses feature level {0}, which no release has: start the first release and raise it to {RELEASED_LEVEL} with `krakend-cluster-manager feature-level raise`, or restore a backup"
+    )]
+    Unreleased(u32),
+}
+
+/// Whether this program can apply what a group of that level writes.
+///
+/// # Errors
+/// It is too old, or the group is from before the first release. Level 1 is that of a group that forms.
+pub fn check_level(level: u32) -> Result<(), LevelError> {
+    let supported = supported_level();
+    match level {
+        2..RELEASED_LEVEL => Err(LevelError::Unreleased(level)),
+        _ if level > supported => Err(LevelError::Newer { level, supported }),
+        _ => Ok(()),
+    }
+}
 
 /// The highest feature level that this program supports: [`FEATURE_LEVEL`].
 #[cfg(not(debug_assertions))]

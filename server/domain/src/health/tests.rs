@@ -37,7 +37,7 @@ fn busy(group: &mut Group, minutes: u64, failed: u64) {
 
 #[test]
 fn a_fleet_whose_requests_are_answered_is_well_also_with_many_4xx() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     busy(&mut group, 5, 0);
     assert_eq!(found(&group), []);
     busy(&mut group, 2, 4);
@@ -46,7 +46,7 @@ fn a_fleet_whose_requests_are_answered_is_well_also_with_many_4xx() {
 
 #[test]
 fn failing_requests_of_a_fleet_are_found_with_their_endpoint_and_their_begin() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     busy(&mut group, 5, 0);
     let begin = group.now;
     busy(&mut group, 3, 60);
@@ -69,7 +69,7 @@ fn failing_requests_of_a_fleet_are_found_with_their_endpoint_and_their_begin() {
 
 #[test]
 fn a_rare_endpoint_that_always_fails_is_found_though_the_fleet_is_within_its_limit() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     for _ in 0..8 {
         busy(&mut group, 1, 0);
         group.send(1, sample(group.now, vec![answers("/rare", 0, 1)]));
@@ -84,7 +84,7 @@ fn a_rare_endpoint_that_always_fails_is_found_though_the_fleet_is_within_its_lim
 
 #[test]
 fn a_few_failures_are_chance() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     for _ in 0..4 {
         group.send(1, sample(group.now, vec![answers("/a", 0, 1)]));
         group.send(2, sample(group.now, Vec::new()));
@@ -96,7 +96,7 @@ fn a_few_failures_are_chance() {
 
 #[test]
 fn a_node_that_fails_alone_is_named_and_a_limit_of_none_is_silence() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     group.send(1, sample(group.now, vec![answers("/a", 5_000, 0)]));
     group.send(2, sample(group.now, vec![answers("/a", 10, 30)]));
     let alone = Symptom::Node {
@@ -115,7 +115,7 @@ fn a_node_that_fails_alone_is_named_and_a_limit_of_none_is_silence() {
 
 #[test]
 fn a_failing_backend_is_found_though_the_gateway_answers_without_it() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     for node in 1..=2 {
         let sample = Sample {
             backends: vec![backend(20, 15)],
@@ -133,7 +133,7 @@ fn a_failing_backend_is_found_though_the_gateway_answers_without_it() {
 
 #[test]
 fn a_gateway_that_restarts_by_itself_again_and_again_is_found() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     for restarts in [1, 0, 1] {
         let sample = Sample {
             restarts,
@@ -159,7 +159,7 @@ fn a_gateway_that_restarts_by_itself_again_and_again_is_found() {
 
 #[test]
 fn an_active_node_that_tells_nothing_for_three_minutes_is_silent() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     busy(&mut group, 1, 0);
     for _ in 0..4 {
         group.send(1, sample(group.now, Vec::new()));

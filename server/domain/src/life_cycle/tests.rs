@@ -349,32 +349,6 @@ fn a_goodbye_that_comes_late_does_not_send_away_who_came_back() {
 }
 
 #[test]
-fn a_leave_in_gossip_is_understood_by_older_managers_until_the_level_is_raised() {
-    let mut group = Group::begun();
-    group.join(1).expect("a seat");
-    group.state.meta.feature_level = 3;
-    let left = Observation {
-        gossip: GossipView::Left,
-        left: true,
-        ..DEAD
-    };
-    let steps = group.plan_for(1, left);
-    assert!(matches!(
-        steps[..],
-        [Command::LeaveNode {
-            hold_seat: true,
-            ..
-        }]
-    ));
-    let blocked = Observation {
-        gossip: GossipView::Down,
-        blocked_ms: 30_000,
-        ..ALIVE
-    };
-    assert!(group.plan_for(1, blocked).is_empty());
-}
-
-#[test]
 fn a_session_without_gossip_is_told_once_and_taken_back() {
     let mut group = Group::begun();
     group.join(1).expect("a seat");

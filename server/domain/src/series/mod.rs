@@ -1,5 +1,20 @@
 //! Statistics over time: windows of a minute and of an hour, of fleets and of nodes, packed into bytes that are merged
 //! without being unpacked. A percentile always comes from merged sketches.
+//!
+//! | window | kept | for |
+//! | --- | --- | --- |
+//! | `NodeDetail` | 1 hour | one node's page |
+//! | `NodeMinute`, `NodeHour` | 1 day, 30 days | nodes over time, gaps, processor and memory |
+//! | `FleetMinute`, `FleetHour` | 1 day, 30 days | everything else |
+//! | `FleetLive` | 12 minutes | the last minutes of a whole fleet |
+//! | `FleetTotal` | for good | `/metrics`, whose counters must not go back |
+//!
+//! - A sample is added to its minutes once, when it is applied. A tick folds older minutes into hours and totals; what comes later
+//!   is added to all of them in one entry. So each request is in each kind of window once, and a query never has to know.
+//! - The room for windows is in the state, because all managers must drop the same ones (`state/series.rs`).
+//! - Ten seconds of single nodes, endpoints and backends are in the leader's memory alone ([`LiveSeries`]).
+//! - Alarms about traffic are decided from the newest minutes whenever a manager is asked ([`crate::examine`]), so they need no
+//!   entry in the log, and a failover changes none.
 
 mod bins;
 mod bits;

@@ -1,11 +1,11 @@
-//! Samples, and minutes as they were stored before, as windows.
+//! Samples, and the minutes of a group that forms, as windows.
 
 use std::collections::BTreeMap;
 
 use super::bins::bins;
 use super::merged::Merged;
 use super::packed::{Cells, Header, Kind, Packed, Writer, write_body};
-use crate::{NodeWindow, Sample, Sketch};
+use crate::{Sample, Sketch, statistics::NodeWindow};
 
 type Series<'a> = BTreeMap<(Kind, &'a str, &'a str), Merged>;
 
@@ -33,8 +33,8 @@ impl Packed {
         finish(header, series)
     }
 
-    /// A minute of a node as groups below feature level 5 store it.
-    pub fn of_window(window: &NodeWindow) -> Self {
+    /// A node's minute as a group that forms stores it.
+    pub(crate) fn of_window(window: &NodeWindow) -> Self {
         let mut series = Series::new();
         for ((endpoint, method), cell) in &window.endpoints {
             let key = (Kind::Endpoint, endpoint.as_str(), method.as_str());

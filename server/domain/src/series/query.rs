@@ -59,9 +59,7 @@ pub enum QueryError {
     TooLong,
     #[error("`step` must be a multiple of {}: windows of this range are that long", if *.0 == HOUR_MS { "1h" } else { "60s" })]
     Step(u64),
-    #[error(
-        "a `step` below 60s is 10s, 20s or 30s, within the last ten minutes, and for a whole fleet from feature level 7 on"
-    )]
+    #[error("a `step` below 60s is 10s, 20s or 30s, and within the last ten minutes")]
     Live,
     #[error("these are {0} steps, more than {MAX_STEPS}: take a longer `step` or a shorter range")]
     TooManySteps(u64),
@@ -156,10 +154,7 @@ impl StatisticsQuery {
     /// The step `is_chosen`, and finer than what is left.
     pub fn fit(&mut self, state: &ClusterState, is_chosen: bool) -> Result<(), QueryError> {
         if self.step_ms < MINUTE_MS {
-            return match self.needs_leader() || state.has_live() {
-                true => Ok(()),
-                false => Err(QueryError::Live),
-            };
+            return Ok(());
         }
         if !state.lacks_minutes(self.from_ms) {
             return Ok(());

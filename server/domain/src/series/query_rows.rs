@@ -277,9 +277,6 @@ pub(super) fn nodes(source: &Source<'_>, small: usize) -> Vec<NodeRow> {
                     add(id, *start, &window);
                 }
             }
-            for (id, window) in source.old_of_nodes() {
-                add(id, window.start_ms, &Held::Open(&window.packed));
-            }
         }
     }
     let told = query.node.is_some() || rows.len() <= small;

@@ -31,8 +31,6 @@ pub(super) struct Row {
 pub(crate) enum Held<'a> {
     Open(&'a Packed),
     Closed(Closed<'a>),
-    /// It lies nowhere else.
-    Own(Packed),
 }
 
 /// One window of a row.
@@ -47,7 +45,6 @@ impl Held<'_> {
         match self {
             Self::Open(window) => (*window).clone(),
             Self::Closed(it) => it.row.window(it.at),
-            Self::Own(window) => window.clone(),
         }
     }
 
@@ -55,7 +52,6 @@ impl Held<'_> {
         match self {
             Self::Open(window) => window.header(),
             Self::Closed(it) => header_of(it.row.bytes_of(it.at), &it.row.shapes),
-            Self::Own(window) => window.header(),
         }
     }
 
@@ -64,7 +60,6 @@ impl Held<'_> {
         match self {
             Self::Open(window) => window.add_total(merged),
             Self::Closed(it) => add_total(it.row.bytes_of(it.at), &it.row.shapes, merged),
-            Self::Own(window) => window.add_total(merged),
         }
     }
 }

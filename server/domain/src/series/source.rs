@@ -104,7 +104,7 @@ impl<'a> Source<'a> {
                 packed: window.packed(),
             })
         };
-        spans.iter().filter_map(of_span).chain(self.old(None))
+        spans.iter().filter_map(of_span)
     }
 
     /// The fleet's or one node's windows over these spans, for their totals alone.
@@ -117,9 +117,7 @@ impl<'a> Source<'a> {
             let window = self.held(self.tier(*length, node.is_some()), *start_ms, node)?;
             Some((*start_ms, window))
         };
-        let old = self.old(node);
-        let old = old.map(|window| (window.start_ms, Held::Own(window.packed)));
-        spans.iter().filter_map(of_span).chain(old)
+        spans.iter().filter_map(of_span)
     }
 
     /// Endpoints and backends of one node, as far back as they are kept.
@@ -141,7 +139,7 @@ impl<'a> Source<'a> {
             let packed = self.held(tier, start_ms, Some(node))?.packed();
             Some(Window { start_ms, packed })
         });
-        stored.chain(self.old(Some(node))).collect()
+        stored.collect()
     }
 
     /// Endpoints and backends over these spans: of the node that is asked for, or of the fleet.
@@ -185,27 +183,6 @@ impl<'a> Source<'a> {
             key.fleet == *fleet && !key.node_id.0.is_nil()
         });
         of_nodes.map(|(key, window)| (key.node_id, window))
-    }
-
-    /// What was stored below feature level 5 and is not taken over yet.
-    fn old(&self, node: Option<NodeId>) -> impl Iterator<Item = Window> {
-        let old = self.old_of_nodes();
-        let old = old.filter(move |(id, _)| node.is_none_or(|node| node == *id));
-        old.map(|(_, window)| window)
-    }
-
-    /// The same of all nodes.
-    pub fn old_of_nodes(&self) -> impl Iterator<Item = (NodeId, Window)> {
-        let query = self.query;
-        let from = match self.live {
-            Some(_) => query.to_ms,
-            None => query.from_ms,
-        };
-        let old = self.state.old_windows(&query.fleet, from, query.to_ms);
-        old.map(|(key, packed)| {
-            let start_ms = key.start_ms;
-            (key.node_id, Window { start_ms, packed })
-        })
     }
 
     /// Start of the step that a window lies in.

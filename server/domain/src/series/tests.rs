@@ -23,7 +23,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    fn begun() -> Self {
+    pub fn begun() -> Self {
         let mut group = Self {
             state: ClusterState::default(),
             index: 0,
@@ -41,6 +41,10 @@ impl Group {
                 expires_ms: None,
             },
         });
+        group.apply(Command::RaiseFeatureLevel {
+            level: crate::FEATURE_LEVEL,
+            by: "admin".into(),
+        });
         for node in 1..=2 {
             group.apply(Command::RegisterNode(NodeRegistration {
                 node_id: id(node),
@@ -56,23 +60,6 @@ impl Group {
             }));
         }
         group
-    }
-
-    pub fn at_level_5() -> Self {
-        Self::at_level(5)
-    }
-
-    fn at_level(level: u32) -> Self {
-        let mut group = Self::begun();
-        group.raise(level);
-        group
-    }
-
-    fn raise(&mut self, level: u32) {
-        self.apply(Command::RaiseFeatureLevel {
-            level,
-            by: "admin".into(),
-        });
     }
 
     pub fn apply(&mut self, command: Command) -> crate::Outcome {
@@ -204,7 +191,7 @@ fn one(name: &str, requests: u64) -> Vec<EndpointSample> {
 
 #[test]
 fn a_month_keeps_every_request_though_the_windows_change() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     for (sent, day) in (0..28).enumerate() {
         group.record(1, group.now, one("/a", 10));
         group.record(2, group.now, one("/b", 1));
@@ -238,7 +225,7 @@ fn a_month_keeps_every_request_though_the_windows_change() {
 
 #[test]
 fn a_sample_that_comes_hours_late_is_in_its_minute_and_in_its_hour_once() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     group.record(1, START, one("/a", 1));
     group.pass(5 * HOUR_MS);
     group.record(1, START + 10_000, one("/a", 10));
@@ -257,7 +244,7 @@ fn a_sample_that_comes_hours_late_is_in_its_minute_and_in_its_hour_once() {
 
 #[test]
 fn a_node_with_a_clock_far_ahead_fills_no_window_that_never_runs_out() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     group.record(1, START + 400 * 24 * HOUR_MS, one("/a", 1));
     assert_eq!(group.ask(HOUR_MS).total.requests(), 1);
     group.pass(32 * 24 * HOUR_MS);
@@ -265,39 +252,8 @@ fn a_node_with_a_clock_far_ahead_fills_no_window_that_never_runs_out() {
 }
 
 #[test]
-fn what_was_stored_at_level_4_is_answered_before_and_after_the_level_is_raised() {
-    let mut group = Group::begun();
-    for minute in 0..100 {
-        group.record(1, group.now, one("/a", 1));
-        group.record(2, group.now, one("/a", 2));
-        assert_eq!(group.ask(3 * HOUR_MS).total.requests(), 3 * (minute + 1));
-        group.pass(MINUTE_MS);
-    }
-    assert_eq!(group.state.series_count(), 0);
-    group.raise(5);
-    // The windows are taken over in steps, and every answer between them is whole.
-    let fleet = FleetName::default_fleet();
-    let mut left = group.state.windows(&fleet, 0, u64::MAX).count();
-    assert_eq!(left, 200);
-    while left > 0 {
-        group.apply(Command::Tick);
-        let now = group.state.windows(&fleet, 0, u64::MAX).count();
-        assert!(now < left && left - now <= 32, "{left} {now}");
-        left = now;
-        let answer = group.ask(3 * HOUR_MS);
-        assert_eq!(answer.total.requests(), 300);
-        assert_eq!(answer.endpoints[0].merged.requests(), 300);
-        assert_eq!(answer.nodes[1].merged.requests(), 200);
-        group.check_bytes();
-    }
-    let mut hours = group.asked(3 * HOUR_MS);
-    hours.step_ms = HOUR_MS;
-    assert_eq!(query_statistics(&group.state, &hours).total.requests(), 300);
-}
-
-#[test]
 fn above_the_limit_the_oldest_windows_go_and_the_total_stays() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     let many = |requests| -> Vec<_> {
         let names = (0..200).map(|at| format!("/endpoint/{at}"));
         names
@@ -325,7 +281,7 @@ fn above_the_limit_the_oldest_windows_go_and_the_total_stays() {
 
 #[test]
 fn a_tick_does_a_bounded_piece_of_work_and_catches_up() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     for minute in 0..120 {
         group.record(1, START + minute * MINUTE_MS, one("/a", 1));
         group.now += MINUTE_MS;
@@ -345,7 +301,7 @@ fn a_tick_does_a_bounded_piece_of_work_and_catches_up() {
 
 #[test]
 fn what_changes_after_it_was_passed_on_is_passed_on_again() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     group.record(1, START, one("/a", 1));
     group.pass(10 * MINUTE_MS);
     group.record(1, START + 1_000, one("/a", 1));

@@ -8,9 +8,6 @@ use crate::{
     NodeState, RecordKey, Rejected, audit::cut,
 };
 
-/// Programs below it would not know the records.
-const LEVEL: u32 = 5;
-
 impl ClusterState {
     /// The trail, oldest first.
     pub fn audit(&self) -> impl DoubleEndedIterator<Item = &Arc<AuditRecord>> {
@@ -83,7 +80,7 @@ impl Transaction<'_> {
         let result = self.run(command)?;
         let nothing = result == Applied::Unchanged
             || matches!(result, Applied::Registered { fresh: false, .. });
-        if !nothing && self.state.meta.feature_level >= LEVEL {
+        if !nothing && !self.state.is_forming() {
             let told = told.after(self.state, command, &result, self.now);
             self.write_down(actor, told);
         }
@@ -92,7 +89,7 @@ impl Transaction<'_> {
 
     /// Runs a command that nobody asked for. What people will ask about is written down, too.
     pub(super) fn run_unasked(&mut self, command: &Command) -> Result<Applied, Rejected> {
-        if self.state.meta.feature_level < LEVEL || !is_asked_about(command) {
+        if self.state.is_forming() || !is_asked_about(command) {
             return self.run(command);
         }
         let leader = self.state.meta.leader;
@@ -153,7 +150,6 @@ fn is_asked_about(command: &Command) -> bool {
     match command {
         Command::SetNodeState { to, .. } => matches!(to, NodeState::Down | NodeState::Removed),
         Command::LeaveNode { .. }
-        | Command::NodeLeft { .. }
         | Command::ReturnLease { .. }
         | Command::RegisterNode(_)
         | Command::EnrollNode { .. }

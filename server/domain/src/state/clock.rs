@@ -14,9 +14,6 @@ const MAX_SEAT_MS: Millis = 5 * 60_000;
 /// Managers whose clocks are told of; a group has few.
 const MAX_OFF: usize = 64;
 
-/// From this feature level on the clock of a manager that has gone is forgotten in silence.
-const GONE_LEVEL: u32 = 9;
-
 impl Transaction<'_> {
     /// Believes the entry's stamp, or holds it for an operator.
     pub(super) fn advance_clock(&mut self, command: &Command) {
@@ -129,7 +126,7 @@ impl Transaction<'_> {
         }
         self.changed(RecordKey::Clock);
         let is_gone = !self.state.managers.contains_key(&manager_id);
-        if ahead_ms.is_none() && is_gone && self.state.meta.feature_level >= GONE_LEVEL {
+        if ahead_ms.is_none() && is_gone {
             return Ok(Applied::Done);
         }
         let name = self.manager_name(Some(manager_id));

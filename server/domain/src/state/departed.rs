@@ -4,8 +4,6 @@
 use super::{ClusterState, ManagerId};
 use crate::RecordKey;
 
-/// Managers below it keep no such record, and all must have the same state.
-const LEVEL: u32 = 6;
 /// Beyond it the oldest are forgotten: nobody asks for so long.
 pub const MAX_REMOVED_MANAGERS: usize = 4_096;
 
@@ -13,7 +11,7 @@ impl ClusterState {
     /// What an entry of the log that changes the group's members does to the state: `gone` were members before it and are not with
     /// it. The record that changed, if one did.
     pub fn members_gone(&mut self, gone: impl IntoIterator<Item = ManagerId>) -> Option<RecordKey> {
-        if self.meta.feature_level < LEVEL {
+        if self.is_forming() {
             return None;
         }
         let before = self.removed_managers.len();
@@ -47,15 +45,15 @@ mod tests {
         uuid::Uuid::from_u128(number as u128)
     }
 
-    fn state(level: u32) -> ClusterState {
+    fn state() -> ClusterState {
         let mut state = ClusterState::default();
-        state.meta.feature_level = level;
+        state.meta.feature_level = crate::RELEASED_LEVEL;
         state
     }
 
     #[test]
     fn a_removed_manager_stays_known_through_records() {
-        let mut state = state(LEVEL);
+        let mut state = state();
         assert_eq!(
             state.members_gone([id(1), id(2)]),
             Some(RecordKey::RemovedManagers)
@@ -67,16 +65,8 @@ mod tests {
     }
 
     #[test]
-    fn below_its_level_the_state_is_what_older_managers_have() {
-        let mut state = state(LEVEL - 1);
-        let before: Vec<_> = state.records().collect();
-        assert_eq!(state.members_gone([id(1)]), None);
-        assert_eq!(state.records().collect::<Vec<_>>(), before);
-    }
-
-    #[test]
     fn the_oldest_removals_are_forgotten_beyond_the_bound() {
-        let mut state = state(LEVEL);
+        let mut state = state();
         for number in 0..=MAX_REMOVED_MANAGERS {
             state.members_gone([id(number)]);
         }

@@ -4,8 +4,6 @@
 use super::Transaction;
 use crate::{Millis, RecordKey, TokenId};
 
-/// Managers below it keep them for good, and all must have the same state.
-const LEVEL: u32 = 8;
 /// How long a token is kept after its time has run out. One that was used up before that is kept as long.
 const KEEP_MS: Millis = 7 * 86_400_000;
 /// At most so many of a kind go with one tick.
@@ -14,7 +12,7 @@ const AT_ONCE: usize = 256;
 impl Transaction<'_> {
     /// With each tick, so within a minute.
     pub(super) fn forget_ended_tokens(&mut self) {
-        if self.state.meta.feature_level < LEVEL {
+        if self.state.is_forming() {
             return;
         }
         let before = self.now.saturating_sub(KEEP_MS);
@@ -35,7 +33,7 @@ impl Transaction<'_> {
     /// The join token that gives way where there are as many as may be: of those that let nobody in any more the one whose time
     /// runs out first.
     pub(super) fn dispensable_join_token(&self) -> Option<TokenId> {
-        if self.state.meta.feature_level < LEVEL {
+        if self.state.is_forming() {
             return None;
         }
         let tokens = self.state.join_tokens.values();
@@ -46,7 +44,7 @@ impl Transaction<'_> {
 
     /// The same for API tokens.
     pub(super) fn dispensable_token(&self) -> Option<TokenId> {
-        if self.state.meta.feature_level < LEVEL {
+        if self.state.is_forming() {
             return None;
         }
         let tokens = self.state.tokens.values();

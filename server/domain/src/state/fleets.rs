@@ -1,12 +1,10 @@
-//! The end of a fleet, from feature level 8 on, and for which gateway it is meant, from level 11 on.
+//! The end of a fleet, and for which gateway it is meant.
 
 use super::{ClusterState, Transaction};
 use crate::{
     Applied, EventKind, FleetName, GatewayKind, NodeState, RecordKey, Rejected, SeriesKey, Tier,
 };
 
-/// Below it none is removed, and all managers must have the same state.
-const LEVEL: u32 = 8;
 /// Names that a refusal tells.
 const NAMED: usize = 5;
 
@@ -90,9 +88,6 @@ impl Transaction<'_> {
     /// What a fleet has ever counted is kept for as long as there is one. With each tick, because minutes that are folded
     /// after its removal begin a new sum.
     pub(super) fn forget_totals(&mut self) {
-        if self.state.meta.feature_level < LEVEL {
-            return;
-        }
         let totals = self.state.windows_from(Tier::FleetTotal, 0);
         let over = totals.filter(|(key, _)| !self.state.fleets.contains_key(&key.fleet));
         let over: Vec<SeriesKey> = over.map(|(key, _)| key).collect();

@@ -1,10 +1,8 @@
-//! Who removed nodes were, from feature level 9 on: a node's record goes a day after its removal, its figures stay for a month.
+//! Who removed nodes were: a node's record goes a day after its removal, its figures stay for a month.
 
 use super::Transaction;
 use crate::{ClusterState, FormerNode, NodeId, NodeRecord, RecordKey, Tier};
 
-/// Managers below it keep no such record, and all must have the same state.
-const LEVEL: u32 = 9;
 /// Beyond it the one that was removed first is forgotten.
 pub(super) const MAX_FORMER_NODES: usize = 4_096;
 
@@ -30,7 +28,7 @@ impl ClusterState {
 impl Transaction<'_> {
     /// A node is removed. Of one that never reported there is nothing that would need its name.
     pub(super) fn remember_node(&mut self, node: &NodeRecord, reason: &str) {
-        if self.state.meta.feature_level < LEVEL || node.reported_until_ms.is_none() {
+        if self.state.is_forming() || node.reported_until_ms.is_none() {
             return;
         }
         let former = FormerNode {
@@ -51,7 +49,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// The record of a removed node goes. One that was removed below the level is remembered now; why it went, nobody knows any more.
+    /// The record of a removed node goes. One that was removed while the group formed is remembered now; why it went, nobody knows any more.
     pub(super) fn remember_forgotten(&mut self, node: &NodeRecord) {
         if !self.state.former_nodes.contains_key(&node.id) {
             self.remember_node(node, "");

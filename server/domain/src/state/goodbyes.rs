@@ -1,41 +1,16 @@
 //! Nodes that leave. A goodbye may be late: a manager that stood still finds it in a socket, still believes that it leads, and passes
 //! it on to who does. A node that has come back meanwhile is not sent away by it.
 
-use super::{ClusterState, Transaction};
-use crate::{Applied, Command, EventKind, Millis, NodeId, NodeRecord, NodeState, Rejected, Seat};
+use super::Transaction;
+use crate::{Applied, EventKind, Millis, NodeId, NodeRecord, NodeState, Rejected, Seat};
 
-/// Managers below it do not tell a node's leases apart, and all must have the same state.
-const LEVEL: u32 = 8;
 /// How long a seat is kept for a node that stopped cleanly.
 const HOLD_SEAT_MS: Millis = 5 * 60_000;
-
-impl ClusterState {
-    /// The goodbye of a node whose lease ends then, as all managers of this group understand it.
-    pub fn goodbye(&self, node_id: NodeId, until_ms: Millis, hold_seat: bool) -> Command {
-        let level = self.meta.feature_level;
-        let returned = Command::ReturnLease {
-            node_id,
-            until_ms,
-            hold_seat,
-        };
-        if returned.needs_level() <= level {
-            return returned;
-        }
-        let stopped = self.node(node_id).map(|node| Command::NodeLeft {
-            node_id,
-            from: node.state,
-            from_since_ms: node.state_since_ms,
-        });
-        stopped
-            .filter(|stopped| hold_seat && stopped.needs_level() <= level)
-            .unwrap_or(Command::LeaveNode { node_id, hold_seat })
-    }
-}
 
 impl Transaction<'_> {
     /// Each registration gives a lease that ends later than the one before, so that its end names it.
     pub(super) fn tell_lease_apart(&self, before: Option<&NodeRecord>, node: &mut NodeRecord) {
-        if let Some(before) = before.filter(|_| self.state.meta.feature_level >= LEVEL) {
+        if let Some(before) = before.filter(|_| !self.state.is_forming()) {
             let least = before.lease_until_ms.saturating_add(1);
             node.lease_until_ms = node.lease_until_ms.max(least);
         }
@@ -66,7 +41,7 @@ impl Transaction<'_> {
             if !hold_seat {
                 node.seat = Seat::Free;
                 drop(node);
-                self.forget_stopped(node_id);
+                self.forget_operation(node_id);
             }
             return Ok(Applied::Unchanged);
         }
@@ -93,22 +68,5 @@ impl Transaction<'_> {
         )
         .node(&node);
         Ok(Applied::Done)
-    }
-
-    /// A goodbye as of before that level: it names the state that it was decided in.
-    pub(super) fn apply_node_left(
-        &mut self,
-        node_id: NodeId,
-        (from, from_since_ms): (NodeState, Millis),
-    ) -> Result<Applied, Rejected> {
-        let node = self.state.nodes.get(&node_id);
-        let node = node.ok_or(Rejected::NoSuchNode(node_id))?;
-        if node.state != from || node.state_since_ms != from_since_ms {
-            return Err(Rejected::NodeMovedOn {
-                expected: from,
-                is: node.state,
-            });
-        }
-        self.apply_leave_node(node_id, true)
     }
 }

@@ -6,8 +6,6 @@ use crate::{
     RecordKey, Rejected,
 };
 
-/// From this feature level on, a change of the ring waits for unreachable nodes as well.
-const LEVEL: u32 = 7;
 /// Nodes that are named in a refusal.
 const MAX_NAMED: usize = 20;
 
@@ -26,12 +24,8 @@ impl ClusterState {
     /// that is unreachable may only be cut off from the managers, and gossip with the others: within the grace time it
     /// is back or down.
     pub fn nodes_without_keyring(&self, revision: u64) -> Vec<NodeId> {
-        let all = self.meta.feature_level >= LEVEL;
-        let living = self.nodes().filter(|it| match it.state {
-            NodeState::Active => true,
-            NodeState::Unreachable => all,
-            NodeState::Down | NodeState::Removed => false,
-        });
+        let living = [NodeState::Active, NodeState::Unreachable];
+        let living = self.nodes().filter(|it| living.contains(&it.state));
         let behind = living.filter(|it| self.keyring_held(it.id) < revision);
         behind.map(|it| it.id).collect()
     }
@@ -156,7 +150,6 @@ mod tests {
 
     use uuid::Uuid;
 
-    use super::LEVEL;
     use crate::{
         Applied, ClusterState, Command, Digest, EventKind, FleetName, GatewayKind, GossipKeyId,
         GossipKeyRecord, LogEntry, NodeId, NodeRegistration, NodeState, Rejected, Role, SecretId,
@@ -307,12 +300,6 @@ mod tests {
         let unreachable = moves(NodeState::Active, NodeState::Unreachable);
         apply(&mut state, unreachable).expect("unreachable");
         let behind = |state: &ClusterState| state.nodes_without_keyring(1).len();
-        assert_eq!(behind(&state), 0, "as managers of earlier levels apply it");
-        let raise = Command::RaiseFeatureLevel {
-            level: LEVEL,
-            by: "admin".into(),
-        };
-        apply(&mut state, raise).expect("raised");
         assert_eq!(behind(&state), 1);
         assert!(matches!(
             apply(&mut state, using(1)),

@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use super::{ClusterState, Transaction};
 use crate::{EventKind, Millis, NodeId, NodeRecord, NodeState};
 
-/// Managers below it do not tell of leases, and all must write the same events.
-const LEVEL: u32 = 6;
 /// An end that is longer ago is no news. Within this time the events themselves remember what was told, so no record has to.
 const NEWS_MS: Millis = 6 * 3_600_000;
 /// A node leaves gossip up to this long before its lease has ended by the group's reckoning, because it charges more time.
@@ -30,7 +28,7 @@ impl ClusterState {
 impl Transaction<'_> {
     /// With each tick, so within a minute; once for each end.
     pub(super) fn tell_ended_leases(&mut self) {
-        if self.state.meta.feature_level < LEVEL {
+        if self.state.is_forming() {
             return;
         }
         let now = self.now;
@@ -71,7 +69,7 @@ impl Transaction<'_> {
     pub(super) fn was_free(&self, before: &NodeRecord) -> &'static str {
         let since = self.state.free_version_since(before, self.now);
         match since {
-            Some(_) if self.state.meta.feature_level >= LEVEL => {
+            Some(_) if !self.state.is_forming() => {
                 ": its lease had ended, and it served with the limits of the free version"
             }
             _ => "",

@@ -6,8 +6,6 @@ use crate::{
     Rejected, Topic,
 };
 
-/// The level from which on notices are told and managers report what they verified.
-const NOTES_LEVEL: u32 = 4;
 /// Managers whose checks are kept; a group has few.
 const MAX_CHECKS: usize = 64;
 
@@ -65,12 +63,11 @@ impl Transaction<'_> {
 
     /// Whether a further notice has been reached, which then counts as told.
     fn take_notice(&mut self, reached: Option<u32>) -> bool {
-        let notes = &mut self.state.license_notes;
-        let told = notes.told_days;
-        if self.state.meta.feature_level < NOTES_LEVEL || told == reached {
+        let told = self.state.license_notes.told_days;
+        if self.state.is_forming() || told == reached {
             return false;
         }
-        notes.told_days = reached;
+        self.state.license_notes.told_days = reached;
         self.changed(RecordKey::LicenseNotes);
         reached.is_some_and(|reached| told.is_none_or(|told| reached < told))
     }

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// How long minute windows are kept.
-const KEEP_WINDOWS_MS: Millis = 24 * 3_600_000;
+pub(super) const KEEP_WINDOWS_MS: Millis = 24 * 3_600_000;
 const MAX_FLEETS: usize = 1_000;
 
 impl Transaction<'_> {
@@ -162,21 +162,6 @@ impl Transaction<'_> {
         self.tell_license_state();
         self.tell_ended_leases();
         Ok(Applied::Done)
-    }
-
-    fn forget_windows(&mut self) {
-        let oldest = self.now.saturating_sub(KEEP_WINDOWS_MS);
-        let over: Vec<_> = self
-            .state
-            .windows
-            .keys()
-            .filter(|key| key.start_ms < oldest)
-            .cloned()
-            .collect();
-        for key in over {
-            self.state.windows.remove(&key);
-            self.changed(RecordKey::Window(key));
-        }
     }
 
     pub(super) fn forget_idempotency_keys(&mut self) {

@@ -9,6 +9,7 @@ mod ended_tokens;
 mod epoch;
 mod fleets;
 mod former_nodes;
+mod forming;
 mod goodbyes;
 mod idempotent;
 mod keyring;
@@ -48,9 +49,9 @@ use crate::{
     Applied, AuditAnchor, AuditRecord, BackupStatus, Changes, ClockRecord, Command, DrainOrder,
     Event, FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, IdempotencyRecord,
     JoinTokenRecord, Keyring, LicenseNotes, LicenseRecord, LicenseState, LogEntry, ManagerId,
-    ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote, NodeWindow, Outcome,
-    RecentSample, Rejected, SecretRecord, SeriesMeta, StagedBody, TokenId, TokenRecord, TokenScope,
-    VersionRecord, WindowKey,
+    ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote, Outcome, RecentSample,
+    Rejected, SecretRecord, SeriesMeta, StagedBody, TokenId, TokenRecord, TokenScope,
+    VersionRecord, WindowKey, statistics::NodeWindow,
 };
 use node_table::NodeTable;
 pub use pruning::{DEFAULT_KEEP_VERSIONS, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS};
@@ -69,6 +70,7 @@ pub struct ClusterState {
     pub(crate) license: Option<LicenseRecord>,
     pub(crate) tokens: OrdMap<TokenId, TokenRecord>,
     pub(crate) join_tokens: OrdMap<TokenId, JoinTokenRecord>,
+    /// Of a group that forms.
     pub(crate) windows: OrdMap<WindowKey, Arc<NodeWindow>>,
     pub(crate) events: OrdMap<(u64, u32), Arc<Event>>,
     pub(crate) idempotency: OrdMap<Arc<str>, Arc<IdempotencyRecord>>,
@@ -236,11 +238,7 @@ impl Transaction<'_> {
                 license,
                 problem,
             } => self.apply_report_license(*manager_id, *license, problem.as_deref()),
-            Command::NodeLeft {
-                node_id,
-                from,
-                from_since_ms,
-            } => self.apply_node_left(*node_id, (*from, *from_since_ms)),
+            Command::Former(never) => match *never {},
             Command::ReportGossip { node_id, blocked } => {
                 self.apply_report_gossip(*node_id, *blocked)
             }

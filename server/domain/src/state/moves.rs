@@ -4,8 +4,6 @@
 use super::Transaction;
 use crate::{ClusterState, EventKind, Millis, NodeId, NodeMove, NodeRecord, RecordKey};
 
-/// The feature level from which on moves are told.
-const LEVEL: u32 = 7;
 /// Who is back where it was within this time goes to and fro.
 const RETURNS_WITHIN_MS: Millis = 10 * 60_000;
 
@@ -35,7 +33,7 @@ impl ClusterState {
 
 impl Transaction<'_> {
     pub(super) fn tell_move(&mut self, before: &NodeRecord, node: &NodeRecord) {
-        if self.state.meta.feature_level < LEVEL || !node.has_moved_from(before) {
+        if self.state.is_forming() || !node.has_moved_from(before) {
             return;
         }
         let last = self.state.moves.get(&node.id);

@@ -1,5 +1,5 @@
-//! The sum of what a fleet has ever counted has room for so many names. From feature level 10 on those that no window has any
-//! more are summed as `(other)` where new ones need their places.
+//! The sum of what a fleet has ever counted has room for so many names. Those that no window has any more are summed as
+//! `(other)` where new ones need their places.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +7,12 @@ use super::Transaction;
 use crate::series::{HOUR_MS, Kind, Name, OTHER_SERIES, Packed, SeriesKey, Tier, floor};
 use crate::{ClusterState, FleetName, Millis};
 
-/// Managers below it keep every name, and all must have the same state.
-const LEVEL: u32 = 10;
 /// Where room is so short that hours reach back no further, a name that is not in them is not old.
 const LEAST_MS: u64 = 24 * HOUR_MS;
 
 impl Transaction<'_> {
     /// Before a minute is folded.
     pub(super) fn make_place_for_names(&mut self, minute: Millis) {
-        if self.state.meta.feature_level < LEVEL {
-            return;
-        }
         let windows = self.state.held_from(Tier::FleetMinute, minute);
         let windows = windows.take_while(|(key, _)| key.start_ms == minute);
         let fleets: Vec<_> = windows.map(|(key, _)| key.fleet).collect();

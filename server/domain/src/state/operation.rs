@@ -8,8 +8,6 @@ use crate::{
     RecordKey, Rejected,
 };
 
-/// Managers below it keep what is said of nodes for ever, and all must have the same state.
-const LEVEL: u32 = 7;
 /// Words on draining that are kept of nodes whose records are gone.
 pub(super) const MAX_DRAINS_OF_NOBODY: usize = 4_096;
 
@@ -143,19 +141,9 @@ impl Transaction<'_> {
         }
     }
 
-    /// The same for one that had been stopped before.
-    pub(super) fn forget_stopped(&mut self, node_id: NodeId) {
-        if self.state.meta.feature_level >= LEVEL {
-            self.forget_operation(node_id);
-        }
-    }
-
     /// What was said of nodes goes with their records. Of words on draining the newest stay: who was drained may come back,
     /// and still believes it.
     pub(super) fn forget_said_of_nobody(&mut self) {
-        if self.state.meta.feature_level < LEVEL {
-            return;
-        }
         for id in self.of_nobody(&self.state.drifts) {
             self.state.drifts.remove(&id);
             self.changed_once(RecordKey::Drift(id));

@@ -47,12 +47,11 @@ impl ClusterState {
             RecordKey::StagedChunk(upload, part) => {
                 self.staged_chunks.get(&(*upload, *part)).map(encode)
             }
-            // None before the first word: an older version would not know the record.
+            // Of what nothing was said there is no record.
             RecordKey::Secret => {
                 (self.secret != SecretRecord::default()).then(|| encode(&self.secret))
             }
             RecordKey::Certificate(id) => self.certificates.get(id).map(encode),
-            // None before level 4, for the same reason.
             RecordKey::LicenseNotes => {
                 (self.license_notes != LicenseNotes::default()).then(|| encode(&self.license_notes))
             }

@@ -9,8 +9,8 @@ use super::{ClusterState, Fleet, Meta};
 use crate::{
     BackupStatus, ClockHold, Digest, Event, FleetName, FormerGroup, IdempotencyRecord,
     JoinTokenRecord, LicenseNotes, LicenseRecord, LicenseState, LicenseStatus, ManagerId,
-    ManagerRecord, Millis, NodeCertificate, NodeId, NodeNote, NodeRecord, NodeWindow, RecentSample,
-    Role, SecretRecord, TokenId, TokenRecord, TokenScope, Topic, VersionRecord, WindowKey, advance,
+    ManagerRecord, Millis, NodeCertificate, NodeId, NodeNote, NodeRecord, RecentSample, Role,
+    SecretRecord, TokenId, TokenRecord, TokenScope, Topic, VersionRecord, advance,
 };
 
 impl ClusterState {
@@ -132,21 +132,6 @@ impl ClusterState {
         valid.then_some((token, token.role))
     }
 
-    /// A fleet's windows that start in `from..to`, by start and node.
-    pub fn windows(
-        &self,
-        fleet: &FleetName,
-        from: Millis,
-        to: Millis,
-    ) -> impl Iterator<Item = (&WindowKey, &Arc<NodeWindow>)> {
-        let key = |start_ms| WindowKey {
-            fleet: fleet.clone(),
-            start_ms,
-            node_id: NodeId(Uuid::nil()),
-        };
-        self.windows.range(key(from)..key(to.max(from)))
-    }
-
     /// The groups that this state has been, oldest first.
     pub fn lineage(&self) -> impl Iterator<Item = &FormerGroup> {
         self.lineage.iter()
@@ -202,9 +187,7 @@ impl ClusterState {
     pub fn is_license_news(&self, now: Millis) -> bool {
         let status = self.license_status(now);
         let told = self.meta.license_state.unwrap_or(LicenseState::Free);
-        let notice =
-            self.meta.feature_level >= 4 && status.notice_days != self.license_notes.told_days;
-        status.state != told || notice
+        status.state != told || status.notice_days != self.license_notes.told_days
     }
 
     /// What is wrong with a node's ways to the group.

@@ -1,11 +1,8 @@
 //! Statistics: each sample once, by stream and sequence.
 
-use std::sync::Arc;
-
 use super::Transaction;
 use crate::{
-    Applied, FleetName, NodeId, NodeRecord, Packed, RecentSample, RecordKey, Rejected, Sample,
-    SampleStream, WindowKey,
+    Applied, NodeId, NodeRecord, Packed, RecentSample, RecordKey, Rejected, Sample, SampleStream,
 };
 
 /// Samples in short that are kept for the sparkline: five minutes.
@@ -31,12 +28,12 @@ impl Transaction<'_> {
             }
             through_seq = sample.seq;
             reported = reported.max(Some(sample.end_ms));
-            if self.state.meta.feature_level >= super::series::LEVEL {
+            if self.state.is_forming() {
+                self.add_to_window(&fleet, node_id, sample);
+            } else {
                 let packed = Packed::of_sample(sample);
                 self.add_packed(&fleet, node_id, sample.start_ms, &packed);
                 self.add_live(&fleet, sample.start_ms, &packed);
-            } else {
-                self.add_to_window(&fleet, node_id, sample);
             }
             self.remember_recent(node_id, sample.summary());
         }
@@ -53,18 +50,6 @@ impl Transaction<'_> {
             stream,
             through_seq,
         })
-    }
-
-    /// As managers below feature level 5 do it.
-    fn add_to_window(&mut self, fleet: &FleetName, node_id: NodeId, sample: &Sample) {
-        let key = WindowKey {
-            fleet: fleet.clone(),
-            start_ms: sample.window_start_ms(),
-            node_id,
-        };
-        let window = self.state.windows.entry(key.clone()).or_default();
-        Arc::make_mut(window).add(sample);
-        self.changed(RecordKey::Window(key));
     }
 
     fn remember_recent(&mut self, node_id: NodeId, sample: RecentSample) {

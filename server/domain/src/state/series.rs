@@ -6,18 +6,12 @@ use crate::series::{
     FOLD_AFTER_MS, HOUR_MS, Held, LIVE_MS, MAX_LATE, MIN_STATISTICS_BYTES, MINUTE_MS, NEWEST_MS,
     Packed, SeriesKey, SeriesMeta, Tier, WINDOW_OVERHEAD_BYTES, counted_at, floor,
 };
-use crate::{Applied, FleetName, Millis, NodeId, RecordKey, Rejected, WindowKey};
+use crate::{Applied, FleetName, Millis, NodeId, RecordKey, Rejected};
 
-/// From this level on samples go into these windows.
-pub(super) const LEVEL: u32 = 5;
-/// From this level on hours outlive minutes where room is short, and ten seconds are kept, too.
-const TIERS_LEVEL: u32 = 7;
 /// Minutes that one tick folds; an idle group ticks once a minute, so it catches up.
 const FOLD_AT_ONCE: usize = 16;
 /// Windows that one tick drops.
 const DROP_AT_ONCE: usize = 5_000;
-/// Windows of a group that comes from a level below 5, taken over by each entry that concerns statistics.
-const TAKE_OVER_AT_ONCE: usize = 32;
 
 impl Transaction<'_> {
     pub(super) fn add_packed(
@@ -62,7 +56,7 @@ impl Transaction<'_> {
     /// The fleet's last minutes in steps of ten seconds. A longer sample counts where it began.
     pub(super) fn add_live(&mut self, fleet: &FleetName, start_ms: Millis, sample: &Packed) {
         let start_ms = floor(counted_at(start_ms, self.now), LIVE_MS);
-        if self.state.has_live() && self.is_kept(Tier::FleetLive, start_ms) {
+        if self.is_kept(Tier::FleetLive, start_ms) {
             let key = SeriesKey::of_fleet(Tier::FleetLive, start_ms, fleet);
             self.merge_series(key, &sample.total_only());
         }
@@ -206,9 +200,6 @@ impl Transaction<'_> {
     /// A month of hours takes less room than a day of minutes, so minutes go before them, down to the newest. `None`: not yet,
     /// because the total would lack it.
     fn turn(&self, key: &SeriesKey) -> Option<u8> {
-        if self.state.meta.feature_level < TIERS_LEVEL {
-            return Some(0);
-        }
         let newest = self.now.saturating_sub(NEWEST_MS);
         match key.tier {
             Tier::NodeHour | Tier::FleetHour if key.start_ms + HOUR_MS <= newest => Some(1),
@@ -221,21 +212,6 @@ impl Transaction<'_> {
                 Some(0)
             }
             _ => Some(2),
-        }
-    }
-
-    /// Minutes that were stored at a lower level, some at a time; until then they are read where they are.
-    pub(super) fn take_over_windows(&mut self) {
-        if self.state.meta.feature_level < LEVEL || self.state.windows.is_empty() {
-            return;
-        }
-        let some = self.state.windows.iter().rev().take(TAKE_OVER_AT_ONCE);
-        let some: Vec<_> = some.map(|(key, it)| (key.clone(), it.clone())).collect();
-        for (key, window) in some {
-            let packed = Packed::of_window(&window);
-            self.add_packed(&key.fleet, key.node_id, key.start_ms, &packed);
-            self.state.windows.remove(&key);
-            self.changed(RecordKey::Window(key));
         }
     }
 
@@ -351,11 +327,6 @@ impl ClusterState {
         windows.take_while(move |(key, _)| key.tier == tier)
     }
 
-    /// Whether the last minutes are kept in steps of ten seconds.
-    pub(crate) fn has_live(&self) -> bool {
-        self.meta.feature_level >= TIERS_LEVEL
-    }
-
     /// Whether an hour from then on is left whose minutes went for lack of room.
     pub(crate) fn lacks_minutes(&self, from: Millis) -> bool {
         let oldest = self.held_from(Tier::FleetMinute, 0).next();
@@ -367,16 +338,5 @@ impl ClusterState {
     fn oldest_of(&self, tier: Tier) -> Option<SeriesKey> {
         let oldest = self.held_from(tier, 0).next();
         oldest.map(|(key, _)| key)
-    }
-
-    /// Minutes that a group below feature level 5 has stored.
-    pub(crate) fn old_windows(
-        &self,
-        fleet: &FleetName,
-        from: Millis,
-        to: Millis,
-    ) -> impl Iterator<Item = (&WindowKey, Packed)> {
-        let all = self.windows(fleet, from, to);
-        all.map(|(key, window)| (key, Packed::of_window(window)))
     }
 }

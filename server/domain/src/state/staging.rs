@@ -1,4 +1,7 @@
 //! Bodies that are too large for one entry: their pieces, and how they become a version.
+//!
+//! A whole body is one record like any other. Files named by their digests would have to be fsynced, counted and collected apart
+//! from state, snapshot and backup, and 16 MiB is still a small record for all three.
 
 use bytes::Bytes;
 use uuid::Uuid;

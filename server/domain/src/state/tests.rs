@@ -1,6 +1,7 @@
 mod ended_tokens;
 mod fleets;
 mod former_nodes;
+mod forming;
 mod goodbyes;
 mod leases;
 mod moves;
@@ -35,6 +36,13 @@ struct Group {
 
 impl Group {
     fn begun() -> Self {
+        let mut group = Self::forming();
+        group.raise(crate::FEATURE_LEVEL);
+        group
+    }
+
+    /// Before it is raised for the first time.
+    fn forming() -> Self {
         let mut group = Self {
             state: ClusterState::default(),
             index: 0,
@@ -45,6 +53,10 @@ impl Group {
             first_token: token(7),
         });
         group
+    }
+
+    fn raise(&mut self, level: u32) {
+        self.done(raise(level));
     }
 
     fn apply(&mut self, command: Command) -> Result<Applied, Rejected> {
@@ -76,6 +88,13 @@ impl Group {
 
     fn publish(&mut self, parent: Option<Digest>, digest: u8) -> Result<Applied, Rejected> {
         self.apply(publish(parent, digest))
+    }
+}
+
+fn raise(level: u32) -> Command {
+    Command::RaiseFeatureLevel {
+        level,
+        by: "admin".into(),
     }
 }
 
@@ -158,11 +177,11 @@ fn record(number: u128, stream: u128, samples: Vec<Sample>) -> Command {
 }
 
 fn requests(state: &ClusterState) -> u64 {
-    let fleet = FleetName::default_fleet();
-    let all = state.windows(&fleet, 0, u64::MAX);
-    all.flat_map(|(_, window)| window.endpoints.values())
-        .flat_map(|cell| cell.status.values())
-        .sum()
+    let mut all = crate::Merged::default();
+    for (_, window) in state.held_from(crate::Tier::FleetMinute, 0) {
+        window.add_total(&mut all);
+    }
+    all.requests()
 }
 
 fn license(max_nodes: u32, expires_ms: u64) -> Command {
@@ -361,26 +380,6 @@ fn an_expired_license_passes_grace_and_falls_to_the_free_limits() {
     assert_eq!(told.kind, crate::EventKind::LicenseStateChanged);
 }
 
-#[test]
-fn time_never_goes_back() {
-    let mut group = Group::begun();
-    group.now = START - 10_000;
-    group.done(Command::Tick);
-    assert_eq!(group.state.meta().time_ms, START);
-}
-
-#[test]
-fn the_last_admin_token_cannot_be_revoked() {
-    let mut group = Group::begun();
-    let revoke = Command::RevokeToken {
-        id: Uuid::from_u128(7),
-        by: "admin".into(),
-    };
-    assert_eq!(group.apply(revoke.clone()), Err(Rejected::LastAdminToken));
-    group.done(Command::CreateToken(token(8)));
-    group.done(revoke);
-}
-
 fn bytes(state: &ClusterState) -> Vec<(Vec<u8>, Vec<u8>)> {
     state.records().collect()
 }
@@ -439,8 +438,8 @@ proptest! {
         commands in proptest::collection::vec((0..100_000u64, any_command()), 1..60),
         cut in 0..60usize,
     ) {
-        let mut whole = Group::begun();
-        let mut resumed = Group::begun();
+        let mut whole = Group::forming();
+        let mut resumed = Group::forming();
         for (at, (step, command)) in commands.iter().enumerate() {
             if at == cut {
                 let loaded = ClusterState::from_records(bytes(&resumed.state));
@@ -458,7 +457,7 @@ proptest! {
     fn changed_keys_name_every_record_that_differs(
         commands in proptest::collection::vec((0..100_000u64, any_command()), 1..40),
     ) {
-        let mut group = Group::begun();
+        let mut group = Group::forming();
         let mut behind: std::collections::BTreeMap<_, _> = bytes(&group.state).into_iter().collect();
         for (step, command) in commands {
             group.now += step;

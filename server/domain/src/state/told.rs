@@ -67,7 +67,6 @@ impl Told {
             (
                 Command::LeaveNode { node_id, .. }
                 | Command::SetNodeState { node_id, .. }
-                | Command::NodeLeft { node_id, .. }
                 | Command::ReturnLease { node_id, .. },
                 _,
             ) => self.after = state.node(*node_id).map(node_line),
@@ -203,7 +202,6 @@ fn before_of_nodes(state: &ClusterState, command: &Command) -> Told {
             node_id,
             hold_seat: true,
         }
-        | Command::NodeLeft { node_id, .. }
         | Command::ReturnLease { node_id, .. } => of_node(state, "node-left", *node_id),
         Command::LeaveNode { node_id, .. } => of_node(state, "remove-node", *node_id),
         Command::SetNodeState { node_id, to, .. } => {

@@ -37,7 +37,7 @@ const OPEN_WITHIN: Duration = Duration::from_secs(2);
 /// Between two attempts to reach a manager.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// How often this manager, as leader, made certain that it still leads.
+/// How often this manager, as leader, made certain that it still leads. Were the short way never taken, nothing else would show it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Confirmations {
     /// By asking for votes.

@@ -266,7 +266,6 @@ fn is_of_nodes(command: &Command) -> bool {
             | Command::RenewLease { .. }
             | Command::SetNodeState { .. }
             | Command::LeaveNode { .. }
-            | Command::NodeLeft { .. }
             | Command::ReturnLease { .. }
             | Command::AcknowledgeVersion { .. }
             | Command::AcknowledgeKeyring { .. }

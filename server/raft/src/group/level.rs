@@ -1,6 +1,6 @@
 //! What is new is used only when every voter can apply it.
 
-use krakend_domain::Command;
+use krakend_domain::{Command, RELEASED_LEVEL};
 
 use super::Inner;
 use crate::error::ProposeError;
@@ -21,6 +21,11 @@ impl Inner {
             return Err(ProposeError::FeatureLevel { needs, is });
         }
         match raises_to(command) {
+            // Between the beginning and the first release there is nothing to stop at.
+            Some(level) if is < level && level < RELEASED_LEVEL => {
+                let needs = RELEASED_LEVEL;
+                Err(ProposeError::FeatureLevel { needs, is })
+            }
             Some(level) => self.all_support(level),
             None => Ok(()),
         }
@@ -29,7 +34,8 @@ impl Inner {
     fn all_support(&self, level: u32) -> Result<(), ProposeError> {
         let supported = self.local.supported();
         let voters = self.voters();
-        let lacks = |id| supported.get(id).is_none_or(|it| *it < level);
+        // Who has not answered is of some release.
+        let lacks = |id| *supported.get(id).unwrap_or(&RELEASED_LEVEL) < level;
         let Some(id) = voters.iter().find(|id| lacks(id)) else {
             return Ok(());
         };

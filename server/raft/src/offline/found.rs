@@ -97,7 +97,7 @@ pub(super) async fn found(
     });
     let entry = LogEntry {
         time_ms: heir.now_ms,
-        // It goes into no log, and a group below the trail's feature level writes none, so any group may have it.
+        // It goes into no log, and a group that forms has no trail, so any group may have it.
         command: Command::Audited {
             actor,
             command: Box::new(begin),

@@ -4,6 +4,9 @@
 //! Real are Raft, our stores' and our network's code, the state and all that [`crate::group`] does. Simulated are time,
 //! tasks, chance ([`world`]), the way between two managers below gRPC ([`network`]) and the disk below the log
 //! ([`disk`]). Nothing here knows tokio's runtime: what would escape into it panics.
+//!
+//! Neither tokio's paused clock nor turmoil would do: tokio takes randomness that no seed reaches (the order in which `watch`
+//! wakes, the branches of `select!`), and turmoil adds HTTP/2 and a TCP of its own, at a multiple of the time.
 
 mod checks;
 mod disk;

@@ -242,8 +242,7 @@ pub(super) async fn on_level(machines: Arc<Vec<Machine>>) {
     }
 }
 
-/// From level 6 on a group remembers whom it has removed. Refused while a voter has not answered the leader: then it
-/// forgets.
+/// A group that has not been raised forgets whom it has removed. Refused while a voter has not answered the leader.
 async fn raise_level(machine: &Machine) -> bool {
     let raise = Command::RaiseFeatureLevel {
         level: FEATURE_LEVEL,

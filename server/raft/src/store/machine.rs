@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     codec, rt,
-    supported::supported_level,
+    supported::check_level,
     types::{Answer, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
@@ -91,15 +91,10 @@ impl StateMachine {
     }
 }
 
-/// A program that is too old would apply what it does not know, and have another state than the others.
+/// Who applies what it does not know has another state than the others.
 pub(crate) fn expect_known(index: u64, level: u32) -> io::Result<()> {
-    let supported = supported_level();
-    if level <= supported {
-        return Ok(());
-    }
-    Err(io::Error::other(format!(
-        "entry {index} is of feature level {level}, and this program supports {supported}: start a newer version"
-    )))
+    let checked = check_level(level);
+    checked.map_err(|error| io::Error::other(format!("entry {index}: {error}")))
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::support::*;
-use krakend_domain::{ClockVerdict, Command, MAX_JUMP_MS};
+use krakend_domain::{ClockVerdict, Command, FEATURE_LEVEL, MAX_JUMP_MS, RELEASED_LEVEL};
 use krakend_raft::{ProposeError, SnapshotSettings};
 
 const YEAR_MS: i64 = 365 * 86_400_000;
@@ -107,7 +107,7 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
     let confirm = || Command::ConfirmClock { by: "admin".into() };
     let early = handle.propose(confirm(), soon()).await.unwrap_err();
     assert!(
-        matches!(early, ProposeError::FeatureLevel { needs: 2, is: 1 }),
+        matches!(early, ProposeError::FeatureLevel { needs: 10, is: 1 }),
         "{early}"
     );
     let raise = |level| Command::RaiseFeatureLevel {
@@ -119,7 +119,15 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
         matches!(beyond, ProposeError::NotSupported { .. }),
         "{beyond}"
     );
-    propose(&handle, raise(2)).await;
+    let of_no_release = handle.propose(raise(9), soon()).await.unwrap_err();
+    assert!(
+        matches!(
+            of_no_release,
+            ProposeError::FeatureLevel { needs: 10, is: 1 }
+        ),
+        "{of_no_release}"
+    );
+    propose(&handle, raise(RELEASED_LEVEL)).await;
     propose(&handle, confirm()).await;
     assert!(handle.stale().state.clock_hold().is_none());
     manager.ahead_ms.store(0, Ordering::Relaxed);
@@ -130,13 +138,14 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feature_level_is_raised_when_every_voter_is_known_to_support_it() {
+async fn a_feature_level_after_the_first_release_is_raised_when_every_voter_is_known_to_support_it()
+{
     let mut managers = group(3, SnapshotSettings::default()).await;
     let leads = leader(&managers).await;
     let handle = managers[leads].handle();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;
-    let raise = || Command::RaiseFeatureLevel {
-        level: 2,
+    let raise = |level| Command::RaiseFeatureLevel {
+        level,
         by: "admin".into(),
     };
     let away = (leads + 1) % 3;
@@ -148,19 +157,21 @@ async fn a_feature_level_is_raised_when_every_voter_is_known_to_support_it() {
     let id = managers[leads].handle().identity().manager_id;
     other.linearizable(soon()).await.unwrap();
     other.transfer_leadership(id, soon()).await.unwrap();
-    let refused = other.propose(raise(), soon()).await.unwrap_err();
+    let refused = other.propose(raise(FEATURE_LEVEL), soon()).await;
+    let refused = refused.unwrap_err();
     assert!(
         matches!(refused, ProposeError::NotSupported { .. }),
         "{refused}"
     );
+    propose(&other, raise(RELEASED_LEVEL)).await;
     managers[away].start().await;
     let raised = async {
-        while other.propose(raise(), soon()).await.is_err() {
+        while other.propose(raise(FEATURE_LEVEL), soon()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(PATIENCE, raised).await.unwrap();
     let view = other.linearizable(soon()).await.unwrap();
-    assert_eq!(view.state.meta().feature_level, 2);
+    assert_eq!(view.state.meta().feature_level, FEATURE_LEVEL);
     stop_all(managers).await;
 }

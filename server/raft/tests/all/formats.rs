@@ -1,14 +1,10 @@
 //! Data directories of earlier versions: every later version opens them, and loses nothing of what they hold.
 //!
-//! `fixtures/data-1` is a group of one as the first released version writes it: two configuration versions, a licence,
-//! a join token, a snapshot in the middle. `data-2` is of feature level 5: a node with a certificate, samples and drift,
-//! a gossip key, a token with a scope, an audit trail, records in packs. `data-3` is of level 6 and has one of every kind of record
-//! that commands can make, in a group that was recovered once and has removed a manager. `data-4` is the same at level 7, with versions whose
-//! documents were dropped and a node that has moved. `data-5` is the same at level 8, with a fleet that was removed, the goodbye of a
-//! node that names its lease, and an answer that is new; `data-6` at level 9, with the name of a node that was removed;
-//! `data-7` at level 10, which has the same formats. A format
-//! that changes later gets a directory of its own; none that was released is ever removed or written anew.
-//! `cargo test -p krakend-raft --test all formats -- --ignored` writes the next.
+//! `fixtures/data-7` is what the first release stores: one of every kind of record that commands can make, in a group that was
+//! recovered once and has removed a manager. `fixtures/forming` was written by its program `krakend-cluster-manager`, which
+//! ended before it had raised its group from level 1, and then had a node that reported for some seconds. A format that
+//! changes later gets a directory of its own; none is ever removed or written anew.
+//! `cargo test -p krakend-raft-tests --test all formats -- --ignored` writes the next.
 
 use std::{
     collections::BTreeSet,
@@ -17,30 +13,27 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::everything::{self, NODES, Step, kind};
+use crate::everything::{self, NODES, kind};
+use crate::offline::{differing, records};
 use crate::support::*;
 use krakend_domain::{
     ClusterState, Command, EventKind, FEATURE_LEVEL, FleetName, GatewayKind, GossipKeyId, NodeId,
-    NodeState, RecordKey, Rejected, Seat, SecretId,
+    NodeState, RELEASED_LEVEL, RecordKey, Rejected, Seat, SecretId,
 };
 use krakend_raft::{ProposeError, recover};
 
-/// In no fixture of level 6: one takes 100,000 writes, the other is taken over when the level is raised.
-const OUT_OF_REACH: [&str; 2] = ["audit anchor", "window of before level 5"];
+/// In no numbered fixture: one takes 100,000 writes, the other is taken over when the level is raised.
+const OUT_OF_REACH: [&str; 2] = ["audit anchor", "minute of a group that forms"];
 
-fn fixtures_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures")
+fn fixture(name: &str) -> PathBuf {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
+    dir.join(name)
 }
 
-/// Oldest first.
+/// Those that have a record of every kind, oldest first.
 pub fn fixtures() -> Vec<PathBuf> {
-    let dir = fixtures_dir();
-    let mut found: Vec<_> = fs::read_dir(&dir)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .collect();
-    found.sort();
-    found
+    let numbered = (7..).map(|number| fixture(&format!("data-{number}")));
+    numbered.take_while(|dir| dir.is_dir()).collect()
 }
 
 pub fn copy(from: &Path, to: &Path) {
@@ -67,20 +60,13 @@ fn holds_everything(state: &ClusterState) {
     assert_eq!(state.join_tokens().count(), 1);
     assert!(state.tokens().any(|it| it.name == "first"));
     assert!(state.events().count() > 4);
-    if state.meta().feature_level >= 5 {
-        holds_level_5(state);
-    }
-    if state.meta().feature_level >= 6 {
-        holds_level_6(state);
-    }
-    if state.meta().feature_level >= 7 {
-        holds_level_7(state);
-    }
-    if state.meta().feature_level >= 8 {
-        holds_level_8(state);
-    }
-    if state.meta().feature_level >= 9 {
-        holds_level_9(state);
+    holds_tokens_and_trail(state);
+    holds_nodes(state);
+    holds_what_came_and_went(state);
+    let found = kinds(state);
+    for name in everything::kinds_of(state.meta().feature_level) {
+        let there = found.contains(name) || OUT_OF_REACH.contains(&name);
+        assert!(there, "no record of the kind {name}: {found:?}");
     }
     if state.meta().feature_level >= 11 {
         let gateway = state.declared_gateway(&everything::EMPTY.parse().unwrap());
@@ -88,7 +74,7 @@ fn holds_everything(state: &ClusterState) {
     }
 }
 
-fn holds_level_5(state: &ClusterState) {
+fn holds_tokens_and_trail(state: &ClusterState) {
     let id = NodeId(NODES[0]);
     assert_eq!(state.node(id).unwrap().name, "gateway-1");
     assert!(state.certificate(id).is_some());
@@ -104,7 +90,7 @@ fn holds_level_5(state: &ClusterState) {
     state.audit_verify().unwrap();
 }
 
-fn holds_level_6(state: &ClusterState) {
+fn holds_nodes(state: &ClusterState) {
     let [first, silent, stopped] = NODES.map(NodeId);
     let states = [first, silent, stopped].map(|id| {
         let node = state.node(id).unwrap();
@@ -139,23 +125,15 @@ fn holds_level_6(state: &ClusterState) {
     assert_eq!(state.clocks_off().len(), 1);
     assert!(state.fleet(&"edge".parse().unwrap()).is_some());
     assert!(state.first_answer("fixture").is_some());
-    let found = kinds(state);
-    for name in everything::kinds_of_level_6() {
-        let there = found.contains(name) || OUT_OF_REACH.contains(&name);
-        assert!(there, "no record of the kind {name}: {found:?}");
-    }
 }
 
-fn holds_level_7(state: &ClusterState) {
+fn holds_what_came_and_went(state: &ClusterState) {
     let edge = "edge".parse().unwrap();
     let versions = state.versions(&edge);
     let documents: Vec<_> = versions.map(|it| (it.number, it.has_document())).collect();
     assert_eq!(documents, [(4, true), (3, true), (2, false), (1, false)]);
     let moved = state.moved(NodeId(NODES[0])).unwrap();
     assert_eq!(moved.gateway_address, "192.0.2.11:8080");
-}
-
-fn holds_level_8(state: &ClusterState) {
     let gone = everything::GONE.parse().unwrap();
     assert!(state.fleet(&gone).is_none() && state.versions(&gone).next().is_none());
     let told = |kind, name| {
@@ -169,9 +147,6 @@ fn holds_level_8(state: &ClusterState) {
     assert!(audit.any(|it| it.action == "remove-fleet"));
     let refused = state.first_answer("refused").unwrap();
     assert_eq!(refused.result, Err(Rejected::DefaultFleet));
-}
-
-fn holds_level_9(state: &ClusterState) {
     let mut former = state.former_nodes();
     let former = former.find(|node| node.name == "gateway-4").unwrap();
     assert_eq!(former.reason, "left for good");
@@ -208,73 +183,97 @@ async fn every_data_directory_of_earlier_versions_opens() {
     }
 }
 
+/// Managers compare what they have made of the same log, and those of the first release are among them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_of_the_first_release_gives_the_state_that_its_program_has_stored() {
+    for name in ["data-7", "forming"] {
+        let mut manager = Manager::new().await;
+        copy(&fixture(name), &manager.data_dir());
+        let handle = manager.start().await;
+        let stored = records(&handle.linearizable(soon()).await.unwrap().state);
+        manager.crash().await;
+        fs::remove_dir_all(manager.data_dir().join("state")).unwrap();
+        let handle = manager.start().await;
+        let replayed = records(&handle.linearizable(soon()).await.unwrap().state);
+        let differ = [differing(&stored, &replayed), differing(&replayed, &stored)];
+        assert!(differ.iter().all(BTreeSet::is_empty), "{name}: {differ:?}");
+        manager.crash().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_was_left_while_it_formed_goes_on_with_its_statistics() {
+    let (minute, window) = ("minute of a group that forms", "window");
+    let mut manager = Manager::new().await;
+    copy(&fixture("forming"), &manager.data_dir());
+    let handle = manager.start().await;
+    let state = handle.linearizable(soon()).await.unwrap().state;
+    assert!(state.is_forming());
+    let found = kinds(&state);
+    assert!(found.contains(minute) && !found.contains(window));
+    propose(&handle, raise(RELEASED_LEVEL)).await;
+    propose(&handle, Command::Tick).await;
+    let found = kinds(&handle.stale().state);
+    assert!(found.contains(window) && !found.contains(minute));
+    manager.crash().await;
+}
+
 /// Whoever upgrades all managers and does not raise the level can go back: what is stored then is what the version of that
 /// level knows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
-    let of_level_7 = [EventKind::NodeMoved, EventKind::VersionsPruned];
-    let of_level_8 = [EventKind::FleetRemoved];
-    let events = [&of_level_7[..], &of_level_8].concat();
-    let steps = everything::of_level_7().into_iter();
-    let steps = steps.chain(everything::of_level_8()).collect();
-    stores_nothing_later("data-3", 6, steps, &events).await;
-    stores_nothing_later("data-4", 7, everything::of_level_8(), &of_level_8).await;
-    stores_nothing_later("data-5", 8, everything::of_level_9(), &[]).await;
-    stores_nothing_later("data-7", 10, everything::of_level_11(), &[]).await;
-}
-
-/// Does what came after `level`, in a group that stays there.
-async fn stores_nothing_later(fixture: &str, level: u32, steps: Vec<Step>, later: &[EventKind]) {
     let mut manager = Manager::new().await;
-    copy(&fixtures_dir().join(fixture), &manager.data_dir());
+    copy(&fixture("data-7"), &manager.data_dir());
     let handle = manager.start().await;
     let state = handle.linearizable(soon()).await.unwrap().state;
-    assert_eq!(state.meta().feature_level, level);
-    for step in steps {
+    assert_eq!(state.meta().feature_level, RELEASED_LEVEL);
+    for step in everything::of_level_11() {
         let command = step(&handle.stale().state, 0);
-        let needed = command.needs_level();
         let done = handle.propose(command, soon()).await;
-        match done {
-            Ok(_) => assert!(needed <= level, "{done:?}"),
-            Err(ProposeError::FeatureLevel { needs, is }) => {
-                assert_eq!((needs, is), (needed, level));
-                assert!(needs > level);
-            }
-            Err(error) => panic!("{fixture}: {error}"),
-        }
-    }
-    handle.snapshot().await.unwrap();
-    let state = handle.linearizable(soon()).await.unwrap().state;
-    let known = everything::kinds_of(level);
-    for kind in kinds(&state) {
-        assert!(
-            known.contains(&kind),
-            "{fixture}: a record of the kind {kind}"
+        let refused = matches!(
+            done,
+            Err(ProposeError::FeatureLevel {
+                needs: 11,
+                is: RELEASED_LEVEL
+            })
         );
+        assert!(refused, "{done:?}");
     }
-    assert!(state.events().all(|event| !later.contains(&event.kind)));
+    let known = everything::kinds_of(RELEASED_LEVEL);
+    for kind in kinds(&handle.stale().state) {
+        assert!(known.contains(&kind), "a record of the kind {kind}");
+    }
     manager.shutdown().await;
+}
+
+fn raise(level: u32) -> Command {
+    Command::RaiseFeatureLevel {
+        level,
+        by: "admin".into(),
+    }
 }
 
 /// It may have been started when the state did not know of the level yet: the entries behind that are not for it.
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_that_is_too_old_for_the_level_applies_nothing_more() {
-    let mut manager = Manager::new().await;
-    copy(&fixtures_dir().join("data-4"), &manager.data_dir());
-    let handle = manager.start().await;
-    handle.linearizable(soon()).await.unwrap();
-    handle.spoil(Command::RaiseFeatureLevel {
-        level: FEATURE_LEVEL + 1,
-        by: "a newer version".into(),
-    });
-    let before = value(&handle.stale().state);
-    let done = handle.propose(write(8), soon()).await;
-    assert!(done.is_err(), "{done:?}");
-    let reason = handle.fatal().await;
-    assert!(reason.contains("start a newer version"), "{reason}");
-    assert_eq!(value(&handle.stale().state), before);
-    manager.crash().await;
+async fn a_program_applies_nothing_of_a_level_that_it_does_not_know() {
+    for (level, expected) in [
+        (FEATURE_LEVEL + 1, "start a newer version"),
+        (RELEASED_LEVEL - 1, "start the first release"),
+    ] {
+        let mut manager = Manager::new().await;
+        copy(&fixture("forming"), &manager.data_dir());
+        let handle = manager.start().await;
+        handle.linearizable(soon()).await.unwrap();
+        handle.spoil(raise(level));
+        let before = value(&handle.stale().state);
+        let done = handle.propose(write(8), soon()).await;
+        assert!(done.is_err(), "{done:?}");
+        let reason = handle.fatal().await;
+        assert!(reason.contains(expected), "{reason}");
+        assert_eq!(value(&handle.stale().state), before);
+        manager.crash().await;
+    }
 }
 
 /// Not a test: writes the next fixture, as this version stores it.
@@ -286,14 +285,10 @@ async fn write_the_next_fixture() {
     handle.form(&[], 1).await.unwrap();
     let group_id = handle.group_id().unwrap();
     propose(&handle, bootstrap(group_id)).await;
-    for command in everything::of_level_1() {
+    for command in everything::while_forming() {
         propose(&handle, command).await;
     }
-    let raise = Command::RaiseFeatureLevel {
-        level: FEATURE_LEVEL,
-        by: "admin".into(),
-    };
-    propose(&handle, raise).await;
+    propose(&handle, raise(FEATURE_LEVEL)).await;
     manager.shutdown().await;
     recover(&manager.data_dir(), group_id, "ann", clock())
         .await
@@ -310,28 +305,16 @@ async fn write_the_next_fixture() {
     .await;
     come_and_go(&manager).await;
     let fleet = FleetName::default_fleet();
-    for command in everything::of_level_6() {
+    let steps = everything::of_the_first_release().into_iter();
+    for step in steps.chain(everything::of_level_11()) {
         let state = handle.stale().state;
         let order = state.fleet(&fleet).map(|it| it.generation);
-        let command = command(&state, order.unwrap_or_default());
-        propose(&handle, command).await;
+        propose(&handle, step(&state, order.unwrap_or_default())).await;
     }
-    let later = [
-        everything::of_level_7(),
-        everything::of_level_8(),
-        everything::of_level_9(),
-        everything::of_level_11(),
-    ];
-    for step in later.into_iter().flatten() {
-        let command = step(&handle.stale().state, 0);
-        propose(&handle, command).await;
-    }
-    let refused = handle
-        .propose(everything::refused_at_level_8(), soon())
-        .await;
+    let refused = handle.propose(everything::refused(), soon()).await;
     assert!(matches!(refused, Err(ProposeError::Rejected { .. })));
     manager.shutdown().await;
-    let target = fixtures_dir().join(format!("data-{}", fixtures().len() + 1));
+    let target = fixture(&format!("data-{}", fixtures().len() + 7));
     copy(&manager.data_dir(), &target);
     let entries = fs::read_dir(&target).unwrap();
     for entry in entries.map(|entry| entry.unwrap().path()) {

@@ -129,12 +129,12 @@ async fn a_backup_becomes_a_group_of_one_that_another_manager_can_join() {
 }
 
 /// What is stored, byte by byte.
-fn records(state: &ClusterState) -> BTreeMap<Vec<u8>, Vec<u8>> {
+pub fn records(state: &ClusterState) -> BTreeMap<Vec<u8>, Vec<u8>> {
     state.records().collect()
 }
 
 /// The kinds of those that the other state does not have, or has otherwise.
-fn differing(
+pub fn differing(
     records: &BTreeMap<Vec<u8>, Vec<u8>>,
     other: &BTreeMap<Vec<u8>, Vec<u8>>,
 ) -> BTreeSet<&'static str> {

@@ -80,7 +80,7 @@ fn serve(group: &mut Group, minutes: u64, rows: &[(&str, u16, u64)]) {
 
 /// v1 has answered for some minutes.
 fn served_well() -> Group {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     publish(&mut group, 1, None);
     serve(&mut group, 8, &[("/a", 200, 50), ("/b", 200, 10)]);
     group

@@ -56,9 +56,7 @@ fn a_node_whose_lease_ended_is_not_said_to_have_been_stopped() {
         silent_ms: 0,
         ..DEAD
     };
-    // Of no more than an earlier manager understands.
     for step in group.plan_for(1, withdrawn) {
-        assert_eq!(step.needs_level(), 1);
         group.apply(step).expect("unreachable");
     }
     assert_eq!(group.node(1).state, NodeState::Unreachable);
@@ -94,11 +92,6 @@ fn a_leave_for_good_that_met_no_leader_frees_the_seat_at_once() {
     }
     assert_eq!(group.node(1).seat, Seat::Free);
     assert_eq!(told(&group), "gw-1 removed: left for good");
-    // In older groups only a goodbye that keeps the seat names what it ends.
-    group.join(1).expect("back");
-    group.state.meta.feature_level = 7;
-    let steps = group.plan_for(1, left);
-    assert!(matches!(steps[..], [Command::NodeLeft { .. }]), "{steps:?}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn percentiles_come_from_merged_sketches_and_are_within_one_percent() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     // One node is fast with few requests, the other slow with many: an average of percentiles would be far off.
     let fast: Vec<f64> = (1..=100).map(f64::from).collect();
     let slow: Vec<f64> = (1..=900).map(|at| 1_000.0 + f64::from(at)).collect();
@@ -32,7 +32,7 @@ fn percentiles_come_from_merged_sketches_and_are_within_one_percent() {
 
 #[test]
 fn filters_order_and_top_choose_rows_and_the_rest_is_summed() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     let rows = vec![
         endpoint("/a", &[(200, 50), (404, 3)], &[1.0]),
         endpoint("/b", &[(200, 5), (500, 9)], &[900.0]),
@@ -91,7 +91,7 @@ fn filters_order_and_top_choose_rows_and_the_rest_is_summed() {
 
 #[test]
 fn a_backends_calls_errors_time_outs_and_latency_are_told_over_time() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     let elsewhere = BackendSample {
         host: "http://c".into(),
         ..backend(100, 0)
@@ -133,7 +133,7 @@ fn a_backends_calls_errors_time_outs_and_latency_are_told_over_time() {
 
 #[test]
 fn bytes_add_up_and_are_no_requests() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     let sent = EndpointSample::BYTES_SENT;
     group.record(
         1,
@@ -162,7 +162,7 @@ fn bytes_add_up_and_are_no_requests() {
 
 #[test]
 fn a_node_tells_its_endpoints_for_an_hour_its_totals_for_the_month_and_what_it_used() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     group.record(1, group.now, one("/old", 7));
     group.pass(3 * HOUR_MS);
     group.record(1, group.now, one("/new", 1));
@@ -254,7 +254,7 @@ fn ranges_and_steps_that_no_window_answers_are_refused_by_name() {
 
 #[test]
 fn a_node_is_told_in_parts_of_the_range_and_its_silence_is_no_zero() {
-    let mut group = Group::at_level_5();
+    let mut group = Group::begun();
     group.record(1, group.now, one("/a", 50));
     group.pass(30 * MINUTE_MS);
     group.record(1, group.now, one("/a", 20));

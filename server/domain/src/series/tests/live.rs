@@ -13,7 +13,7 @@ struct Leader {
 
 impl Leader {
     fn elected(max_bytes: u64) -> Self {
-        let group = Group::at_level(7);
+        let group = Group::begun();
         let live = LiveSeries::begun(group.now, max_bytes);
         Self { group, live }
     }
@@ -153,7 +153,7 @@ fn the_oldest_steps_go_with_time_and_for_lack_of_room() {
     assert_eq!(told, covered, "what is told is complete");
 }
 
-/// The figures in ARCHITECTURE.md.
+/// Prints the figure in `server/bench/FIGURES.md`.
 #[test]
 fn ten_minutes_of_a_hundred_nodes_with_two_hundred_endpoints_fit_into_the_room() {
     let mut leader = Leader::elected(ROOM);

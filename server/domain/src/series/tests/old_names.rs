@@ -1,4 +1,4 @@
-//! Which names the sum of a fleet keeps, from feature level 10 on.
+//! Which names the sum of a fleet keeps.
 
 use std::collections::BTreeMap;
 
@@ -65,8 +65,8 @@ fn idle(group: &mut Group, ms: u64) {
 }
 
 /// A fleet whose total is full of names that nobody has asked for since, but of one.
-fn full(level: u32, silent_ms: u64) -> Group {
-    let mut group = Group::at_level(level);
+fn full(silent_ms: u64) -> Group {
+    let mut group = Group::begun();
     go_on(&mut group, MINUTE_MS, named("old", 1_995, 2));
     idle(&mut group, silent_ms);
     group
@@ -74,7 +74,7 @@ fn full(level: u32, silent_ms: u64) -> Group {
 
 #[test]
 fn names_that_no_window_has_any_more_give_way_to_new_ones() {
-    let mut group = full(10, 30 * DAY_MS + 2 * HOUR_MS);
+    let mut group = full(30 * DAY_MS + 2 * HOUR_MS);
     assert_eq!(shown(&group).len(), 1_995);
     for _ in 0..10 {
         go_on(&mut group, MINUTE_MS, named("new", 10, 1_000));
@@ -88,7 +88,7 @@ fn names_that_no_window_has_any_more_give_way_to_new_ones() {
 
 #[test]
 fn names_that_a_window_has_keep_their_places() {
-    let mut group = full(10, 29 * DAY_MS);
+    let mut group = full(29 * DAY_MS);
     let mut looked = 0;
     for _ in 0..65 {
         let next = group.state.series_meta().folded_until_ms;
@@ -106,22 +106,8 @@ fn names_that_a_window_has_keep_their_places() {
 }
 
 #[test]
-fn below_level_10_every_name_stays() {
-    let mut group = full(9, 31 * DAY_MS);
-    for _ in 0..10 {
-        go_on(&mut group, MINUTE_MS, named("new", 10, 1_000));
-    }
-    assert_eq!(shown(&group).len(), 2_000);
-    group.raise(10);
-    for _ in 0..15 {
-        go_on(&mut group, 5 * MINUTE_MS, named("new", 10, 1_000));
-    }
-    assert!(shown(&group).contains_key("/new/9"));
-}
-
-#[test]
 fn where_room_is_short_a_name_is_not_old_for_a_few_hours_of_silence() {
-    let mut group = Group::at_level(10);
+    let mut group = Group::begun();
     group.apply(Command::SetStatisticsLimit {
         max_bytes: MIN_STATISTICS_BYTES,
         by: "manager-1".into(),

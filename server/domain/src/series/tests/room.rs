@@ -1,4 +1,4 @@
-//! What stays where room is short, and the ten seconds of the last minutes: both from feature level 7 on.
+//! What stays where room is short, and the ten seconds of the last minutes.
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn of_tier(group: &Group, tier: Tier) -> u64 {
 
 #[test]
 fn yesterdays_minutes_go_before_any_hour_and_the_day_is_answered_from_hours() {
-    let mut group = Group::at_level(7);
+    let mut group = Group::begun();
     for _ in 0..DAYS * 24 {
         group.record(1, group.now, many());
         group.pass(HOUR_MS);
@@ -69,7 +69,7 @@ fn yesterdays_minutes_go_before_any_hour_and_the_day_is_answered_from_hours() {
 
 #[test]
 fn hours_go_when_only_the_newest_minutes_are_left_and_the_total_stays() {
-    let mut group = Group::at_level(7);
+    let mut group = Group::begun();
     for _ in 0..DAYS * 24 {
         group.record(1, group.now, many());
         group.pass(HOUR_MS);
@@ -86,7 +86,7 @@ fn hours_go_when_only_the_newest_minutes_are_left_and_the_total_stays() {
 
 #[test]
 fn the_last_minutes_are_answered_in_steps_of_ten_seconds() {
-    let mut group = Group::at_level(7);
+    let mut group = Group::begun();
     for at in 0..30 {
         group.record(1, group.now, one("/a", at));
         group.record(2, group.now + 4, one("/a", 1));
@@ -111,8 +111,6 @@ fn the_last_minutes_are_answered_in_steps_of_ten_seconds() {
     let refused = plan_step(long, Some(LIVE_MS), group.now);
     assert_eq!(refused, Err(QueryError::Live), "minutes are left of it");
     assert!(!asked.needs_leader(), "any manager knows of whole fleets");
-    let before = Group::at_level_5();
-    assert_eq!(asked.fit(&before.state, true), Err(QueryError::Live));
 
     group.pass(13 * MINUTE_MS);
     assert_eq!(oldest(&group, Tier::FleetLive), None);

@@ -13,7 +13,7 @@ struct Group {
 }
 
 impl Group {
-    fn begun(level: u32) -> Self {
+    fn begun() -> Self {
         let mut group = Self {
             state: ClusterState::default(),
             index: 0,
@@ -32,7 +32,7 @@ impl Group {
             first_token,
         });
         group.done(Command::RaiseFeatureLevel {
-            level,
+            level: crate::RELEASED_LEVEL,
             by: "founding".into(),
         });
         group
@@ -104,7 +104,7 @@ fn fleet(name: &str) -> Command {
 
 #[test]
 fn a_write_is_told_with_who_from_where_before_and_after() {
-    let mut group = Group::begun(5);
+    let mut group = Group::begun();
     group.done(audited(publish(None, 1)));
     group.done(audited(publish(Some(1), 2)));
     let record = group.newest();
@@ -124,7 +124,7 @@ fn a_write_is_told_with_who_from_where_before_and_after() {
 
 #[test]
 fn what_was_refused_or_changed_nothing_is_not_in_the_trail_and_a_retry_is_in_it_once() {
-    let mut group = Group::begun(5);
+    let mut group = Group::begun();
     group.done(audited(fleet("one")));
     let before = group.state.audit_len();
     assert!(group.apply(audited(publish(Some(9), 1))).is_err());
@@ -143,7 +143,7 @@ fn what_was_refused_or_changed_nothing_is_not_in_the_trail_and_a_retry_is_in_it_
 
 #[test]
 fn what_the_group_does_by_itself_is_told_where_people_ask_about_it() {
-    let mut group = Group::begun(5);
+    let mut group = Group::begun();
     let node_id = NodeId(Uuid::from_u128(9));
     group.done(Command::RegisterNode(NodeRegistration {
         node_id,
@@ -188,16 +188,8 @@ fn what_the_group_does_by_itself_is_told_where_people_ask_about_it() {
 }
 
 #[test]
-fn below_level_5_there_is_no_trail_and_no_record_of_a_kind_that_others_do_not_know() {
-    let mut group = Group::begun(4);
-    group.done(fleet("one"));
-    assert_eq!(audited(fleet("two")).needs_level(), 5);
-    assert_eq!(group.state.audit_len(), 0);
-}
-
-#[test]
 fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
-    let mut group = Group::begun(5);
+    let mut group = Group::begun();
     for name in ["a", "b", "c"] {
         group.done(audited(fleet(name)));
     }
@@ -219,7 +211,7 @@ fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
 
 #[test]
 fn the_oldest_are_dropped_and_the_rest_still_follows_from_them() {
-    let mut group = Group::begun(5);
+    let mut group = Group::begun();
     group.done(audited(fleet("one")));
     let record = group.newest().clone();
     // As many as fit, without applying each.
@@ -251,7 +243,7 @@ fn the_oldest_are_dropped_and_the_rest_still_follows_from_them() {
 
 #[test]
 fn a_token_with_limits_keeps_them_until_it_is_revoked() {
-    let mut group = Group::begun(5);
+    let mut group = Group::begun();
     let id = Uuid::from_u128(77);
     let scope = TokenScope {
         fleets: vec![FleetName::default_fleet()],

@@ -1,22 +1,9 @@
-//! Tokens that have ended go, from feature level 8 on.
+//! Tokens that have ended go, and the last admin token does not.
 
 use super::*;
 use crate::{JoinRole, state::tokens::MAX_TOKENS};
 
 const DAY: u64 = 86_400_000;
-
-fn raise(level: u32) -> Command {
-    Command::RaiseFeatureLevel {
-        level,
-        by: "admin".into(),
-    }
-}
-
-fn at_level(level: u32) -> Group {
-    let mut group = Group::begun();
-    group.done(raise(level));
-    group
-}
 
 /// Good for one node.
 fn join_token(number: u128, expires_ms: u64) -> JoinTokenRecord {
@@ -48,7 +35,7 @@ fn is_known(group: &Group, number: u128) -> bool {
     group.state.join_token(Uuid::from_u128(number)).is_some()
 }
 
-/// Tokens of which some have ended long ago, uses of them, and the level from which on that matters.
+/// Tokens of which some have ended long ago, uses of them, and the end of the forming.
 pub fn any_command() -> impl Strategy<Value = Command> {
     let ends = prop_oneof![Just(START - 8 * DAY), Just(START + 50_000)];
     prop_oneof![
@@ -63,13 +50,13 @@ pub fn any_command() -> impl Strategy<Value = Command> {
             secret_sha256: Digest([number as u8; 32]),
             node_id: id(number),
         }),
-        (7..=9u32).prop_map(raise),
+        Just(raise(crate::FEATURE_LEVEL)),
     ]
 }
 
 #[test]
 fn who_comes_with_an_ended_join_token_is_told_what_became_of_it_for_a_week() {
-    let mut group = at_level(8);
+    let mut group = Group::begun();
     for number in [1, 2] {
         make(&mut group, number, START + DAY).expect("made");
     }
@@ -86,7 +73,7 @@ fn who_comes_with_an_ended_join_token_is_told_what_became_of_it_for_a_week() {
 
 #[test]
 fn an_api_token_goes_with_its_limits_and_one_without_an_end_stays() {
-    let mut group = at_level(8);
+    let mut group = Group::begun();
     let record = TokenRecord {
         expires_ms: Some(START + DAY),
         ..token(8)
@@ -105,19 +92,8 @@ fn an_api_token_goes_with_its_limits_and_one_without_an_end_stays() {
 }
 
 #[test]
-fn below_level_8_ended_tokens_stay_as_managers_of_that_level_keep_them() {
-    let mut group = at_level(7);
-    make(&mut group, 1, START + DAY).expect("made");
-    group.pass(30 * DAY);
-    assert!(is_known(&group, 1));
-    group.done(raise(8));
-    group.done(Command::Tick);
-    assert!(!is_known(&group, 1));
-}
-
-#[test]
 fn where_there_are_as_many_as_may_be_an_ended_one_gives_way_and_no_other() {
-    let mut group = at_level(7);
+    let mut group = Group::forming();
     let last = MAX_TOKENS as u128;
     for number in 1..=last {
         let ends = if number == 5 { START + 1 } else { START + DAY };
@@ -128,7 +104,7 @@ fn where_there_are_as_many_as_may_be_an_ended_one_gives_way_and_no_other() {
     let full = make(&mut group, last + 1, START + DAY);
     assert!(matches!(full, Err(Rejected::TooMany { .. })), "{full:?}");
 
-    group.done(raise(8));
+    group.raise(crate::RELEASED_LEVEL);
     let elsewhere = Command::CreateJoinToken(JoinTokenRecord {
         fleet: "elsewhere".parse().expect("a name"),
         ..join_token(last + 1, START + DAY)
@@ -144,6 +120,18 @@ fn where_there_are_as_many_as_may_be_an_ended_one_gives_way_and_no_other() {
     assert!(matches!(full, Err(Rejected::TooMany { .. })), "{full:?}");
 }
 
+#[test]
+fn the_last_admin_token_cannot_be_revoked() {
+    let mut group = Group::begun();
+    let revoke = Command::RevokeToken {
+        id: Uuid::from_u128(7),
+        by: "admin".into(),
+    };
+    assert_eq!(group.apply(revoke.clone()), Err(Rejected::LastAdminToken));
+    group.done(Command::CreateToken(token(8)));
+    group.done(revoke);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
@@ -151,7 +139,7 @@ proptest! {
     fn a_join_token_goes_a_week_after_its_time_and_never_before(
         steps in proptest::collection::vec((1..DAY, 1..5 * DAY, 1..30u128), 1..30),
     ) {
-        let mut group = at_level(8);
+        let mut group = Group::begun();
         let mut ends = Vec::new();
         for (pause_ms, ttl_ms, used) in steps {
             group.pass(pause_ms);

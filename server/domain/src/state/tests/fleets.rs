@@ -119,10 +119,6 @@ fn what_belongs_to_a_fleet_goes_with_it_and_nothing_else() {
 #[test]
 fn the_sum_of_a_fleet_that_is_gone_does_not_come_back_with_late_minutes() {
     let mut group = Group::begun();
-    group.done(Command::RaiseFeatureLevel {
-        level: 8,
-        by: "admin".into(),
-    });
     group.done(create());
     group.done(join_edge(1));
     group.done(record(1, 1, vec![sample(1, 3)]));

@@ -1,22 +1,14 @@
-//! Who removed nodes were, from feature level 9 on.
+//! Who removed nodes were.
 
 use super::*;
 use crate::state::former_nodes::MAX_FORMER_NODES;
 
 const DAY: u64 = 86_400_000;
 
-fn at_level(level: u32) -> Group {
+fn begun() -> Group {
     let mut group = Group::begun();
-    group.done(raise(level));
     group.done(license(10_000, START * 2));
     group
-}
-
-fn raise(level: u32) -> Command {
-    Command::RaiseFeatureLevel {
-        level,
-        by: "admin".into(),
-    }
 }
 
 /// It registers, reports, and is stopped.
@@ -35,7 +27,7 @@ fn stop(group: &mut Group, number: u128) {
 
 #[test]
 fn a_removed_node_keeps_its_name_for_as_long_as_there_are_figures_of_it() {
-    let mut group = at_level(9);
+    let mut group = begun();
     come_and_go(&mut group, 1);
     group.pass(2 * DAY);
     assert!(group.state.node(id(1)).is_none());
@@ -59,7 +51,7 @@ fn a_removed_node_keeps_its_name_for_as_long_as_there_are_figures_of_it() {
 
 #[test]
 fn a_node_that_was_given_up_is_remembered_with_the_reason_and_one_that_is_back_is_no_former_one() {
-    let mut group = at_level(9);
+    let mut group = begun();
     group.join(1).expect("a seat");
     group.done(record(1, 1, vec![sample(1, 10)]));
     group.done(Command::SetNodeState {
@@ -77,7 +69,7 @@ fn a_node_that_was_given_up_is_remembered_with_the_reason_and_one_that_is_back_i
 
 #[test]
 fn nobody_remembers_a_node_that_never_reported() {
-    let mut group = at_level(9);
+    let mut group = begun();
     group.join(1).expect("a seat");
     stop(&mut group, 1);
     group.pass(2 * DAY);
@@ -85,21 +77,8 @@ fn nobody_remembers_a_node_that_never_reported() {
 }
 
 #[test]
-fn below_level_9_the_state_is_what_managers_of_that_level_have() {
-    let mut group = at_level(8);
-    come_and_go(&mut group, 1);
-    assert_eq!(group.state.former_nodes().count(), 0);
-    // Its record is still there when the level is raised, so its name is not lost.
-    group.done(raise(9));
-    group.pass(2 * DAY);
-    let former = group.state.former_node(id(1)).expect("remembered");
-    assert_eq!((former.name.as_str(), former.reason.as_str()), ("gw-1", ""));
-    assert_eq!(former.removed_ms, START);
-}
-
-#[test]
 fn beyond_the_bound_the_one_that_went_first_is_forgotten() {
-    let mut group = at_level(9);
+    let mut group = begun();
     for number in 0..=MAX_FORMER_NODES as u128 {
         group.now += 1;
         come_and_go(&mut group, number + 1);

@@ -3,12 +3,8 @@ use crate::{Event, EventKind};
 
 const MINUTE: u64 = 60_000;
 
-fn begun(level: u32) -> Group {
+fn begun() -> Group {
     let mut group = Group::begun();
-    group.done(Command::RaiseFeatureLevel {
-        level,
-        by: "maria".into(),
-    });
     group.done(Command::RegisterNode(registration(1, 1)));
     group.done(Command::RenewLease {
         node_id: id(1),
@@ -44,7 +40,7 @@ fn ends(group: &Group) -> Vec<Event> {
 
 #[test]
 fn the_end_of_a_lease_that_nobody_renews_is_told_once_and_so_is_the_return() {
-    let mut group = begun(crate::FEATURE_LEVEL);
+    let mut group = begun();
     goes(&mut group, NodeState::Unreachable);
     goes(&mut group, NodeState::Down);
     ticks(&mut group, 9);
@@ -69,25 +65,14 @@ fn the_end_of_a_lease_that_nobody_renews_is_told_once_and_so_is_the_return() {
 
 #[test]
 fn a_node_that_is_here_or_was_stopped_before_has_no_ended_lease() {
-    let mut group = begun(crate::FEATURE_LEVEL);
+    let mut group = begun();
     ticks(&mut group, 30);
     assert!(ends(&group).is_empty(), "it is active");
-    let mut group = begun(crate::FEATURE_LEVEL);
+    let mut group = begun();
     group.done(Command::LeaveNode {
         node_id: id(1),
         hold_seat: true,
     });
     ticks(&mut group, 30);
     assert!(ends(&group).is_empty(), "it was stopped");
-}
-
-#[test]
-fn below_level_six_nothing_is_told_because_older_managers_would_not() {
-    let mut group = begun(5);
-    goes(&mut group, NodeState::Unreachable);
-    ticks(&mut group, 30);
-    assert!(ends(&group).is_empty());
-    group.done(Command::RegisterNode(registration(1, 1)));
-    let back = group.state.events().next().expect("an event");
-    assert!(!back.message.contains("free"), "{}", back.message);
 }

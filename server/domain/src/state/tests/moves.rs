@@ -3,12 +3,8 @@ use crate::{Event, EventKind};
 
 const MINUTE: u64 = 60_000;
 
-fn at_level(level: u32) -> Group {
+fn begun() -> Group {
     let mut group = Group::begun();
-    group.done(Command::RaiseFeatureLevel {
-        level,
-        by: "maria".into(),
-    });
     group.done(Command::RegisterNode(at("10.0.0.1:8080", "10.0.0.1:7000")));
     group
 }
@@ -38,7 +34,7 @@ fn told(group: &Group) -> Vec<Event> {
 
 #[test]
 fn a_node_at_another_address_is_told_with_where_it_was() {
-    let mut group = at_level(7);
+    let mut group = begun();
     goes(&mut group, "10.0.0.2:8080", "10.0.0.2:7000");
     let told = told(&group);
     assert_eq!(told.len(), 1, "{told:?}");
@@ -54,7 +50,7 @@ fn a_node_at_another_address_is_told_with_where_it_was() {
 
 #[test]
 fn a_restart_at_the_same_address_is_no_move_whatever_its_port_of_gossip() {
-    let mut group = at_level(7);
+    let mut group = begun();
     goes(&mut group, "10.0.0.1:8080", "");
     goes(&mut group, "10.0.0.1:8080", "10.0.0.1:7345");
     assert!(told(&group).is_empty());
@@ -65,7 +61,7 @@ fn a_restart_at_the_same_address_is_no_move_whatever_its_port_of_gossip() {
 
 #[test]
 fn two_that_use_one_id_in_turn_are_told_twice_and_no_more() {
-    let mut group = at_level(7);
+    let mut group = begun();
     for _ in 0..5 {
         goes(&mut group, "10.0.0.2:8080", "10.0.0.2:7000");
         goes(&mut group, "10.0.0.1:8080", "10.0.0.1:7000");
@@ -82,7 +78,7 @@ fn two_that_use_one_id_in_turn_are_told_twice_and_no_more() {
 
 #[test]
 fn who_moves_back_after_a_while_has_moved() {
-    let mut group = at_level(7);
+    let mut group = begun();
     goes(&mut group, "10.0.0.2:8080", "10.0.0.2:7000");
     group.now += 10 * MINUTE;
     goes(&mut group, "10.0.0.1:8080", "10.0.0.1:7000");
@@ -96,16 +92,8 @@ fn who_moves_back_after_a_while_has_moved() {
 }
 
 #[test]
-fn a_group_below_level_7_tells_of_no_move() {
-    let mut group = at_level(6);
-    goes(&mut group, "10.0.0.2:8080", "10.0.0.2:7000");
-    assert!(told(&group).is_empty());
-    assert!(group.state.moved(id(1)).is_none());
-}
-
-#[test]
 fn a_node_that_was_removed_for_good_has_no_former_address() {
-    let mut group = at_level(7);
+    let mut group = begun();
     goes(&mut group, "10.0.0.2:8080", "10.0.0.2:7000");
     group.done(Command::LeaveNode {
         node_id: id(1),

@@ -74,10 +74,8 @@ fn edited() -> FileDrift {
 }
 
 /// A node that was drained, moved and had its file edited, and was then stopped.
-fn stopped_at_level(level: u32) -> (Group, NodeId) {
+fn stopped() -> (Group, NodeId) {
     let (mut group, id) = with_node();
-    let by = "ops".into();
-    group.done(Command::RaiseFeatureLevel { level, by });
     group.done(Command::RegisterNode(NodeRegistration {
         gateway_address: "10.0.0.2:8080".into(),
         ..registration(1, 1)
@@ -96,36 +94,30 @@ fn stopped_at_level(level: u32) -> (Group, NodeId) {
 
 #[test]
 fn what_was_said_of_a_node_goes_with_its_record_but_for_the_word_on_draining() {
-    for (level, kept) in [(6, true), (7, false)] {
-        let (mut group, id) = stopped_at_level(level);
-        assert!(group.state.drift(id).is_some(), "it may come back");
-        assert_eq!(group.state.moved(id).is_some(), level == 7);
-        group.pass(2 * 86_400_000);
-        assert!(group.state.node(id).is_none());
-        assert_eq!(group.state.drift(id).is_some(), kept, "level {level}");
-        assert!(group.state.moved(id).is_none());
-        assert!(group.state.draining(id).is_some(), "it still believes it");
-    }
+    let (mut group, id) = stopped();
+    assert!(group.state.drift(id).is_some(), "it may come back");
+    assert!(group.state.moved(id).is_some());
+    group.pass(2 * 86_400_000);
+    assert!(group.state.node(id).is_none());
+    assert!(group.state.drift(id).is_none() && group.state.moved(id).is_none());
+    assert!(group.state.draining(id).is_some(), "it still believes it");
 }
 
 #[test]
 fn a_stopped_node_that_is_removed_for_good_leaves_nothing_behind() {
-    for (level, kept) in [(6, true), (7, false)] {
-        let (mut group, id) = stopped_at_level(level);
-        group.done(Command::LeaveNode {
-            node_id: id,
-            hold_seat: false,
-        });
-        let state = &group.state;
-        let left = [state.drift(id).is_some(), state.draining(id).is_some()];
-        assert_eq!(left, [kept; 2], "level {level}");
-        assert!(state.moved(id).is_none());
-    }
+    let (mut group, id) = stopped();
+    group.done(Command::LeaveNode {
+        node_id: id,
+        hold_seat: false,
+    });
+    let state = &group.state;
+    assert!(state.drift(id).is_none() && state.draining(id).is_none());
+    assert!(state.moved(id).is_none());
 }
 
 #[test]
 fn of_the_words_on_draining_nodes_that_are_gone_the_newest_are_kept() {
-    let (mut group, here) = stopped_at_level(7);
+    let (mut group, here) = stopped();
     let surplus = 3;
     for number in 0..(MAX_DRAINS_OF_NOBODY + surplus) as u64 {
         let order = DrainOrder {

@@ -132,22 +132,14 @@ fn beyond_ten_thousand_versions_the_oldest_are_forgotten() {
     assert!(group.state.version(&fleet, 4).is_some());
 }
 
-#[test]
-fn an_old_group_prunes_nothing_until_its_level_is_raised() {
-    assert_eq!(prune(3).needs_level(), 7);
-}
-
 /// A pipeline publishes each commit, and hardly any changes the configuration.
 #[test]
 fn the_same_document_again_and_again_pushes_no_other_out() {
     let mut contents = vec![1, 2, 3];
     contents.extend([4, 5].repeat(10));
     let publish_all = |level: u32| {
-        let mut group = Group::begun();
-        group.done(Command::RaiseFeatureLevel {
-            level,
-            by: "admin".into(),
-        });
+        let mut group = Group::forming();
+        group.raise(level);
         let mut parent = None;
         for content in &contents {
             group.publish(parent, *content).expect("published");

@@ -22,7 +22,7 @@ proptest! {
         commands in proptest::collection::vec((0..100_000u64, any_command()), 1..60),
         cut in 0..60usize,
     ) {
-        let mut group = Group::begun();
+        let mut group = Group::forming();
         let mut before = group.state.clone();
         let half = commands.len() / 2;
         for (at, (step, command)) in commands[..half].iter().enumerate() {

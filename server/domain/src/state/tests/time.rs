@@ -181,23 +181,23 @@ fn a_hold_is_in_snapshots() {
 }
 
 #[test]
-fn the_wrong_clock_of_a_manager_that_has_gone_is_forgotten_in_silence_from_level_9_on() {
-    for level in [8, 9] {
-        let mut group = fleet();
-        group.done(Command::RaiseFeatureLevel { level, by: by() });
-        let report = |ahead_ms| Command::ReportClock {
+fn the_wrong_clock_of_a_manager_that_has_gone_is_forgotten_in_silence() {
+    let mut group = fleet();
+    for ahead_ms in [Some(60_000), None] {
+        group.done(Command::ReportClock {
             manager_id: id(77).0,
             ahead_ms,
-        };
-        group.done(report(Some(60_000)));
-        group.done(report(None));
-        assert!(group.state.clocks_off().is_empty());
-        let told = group.state.events().next().map(|event| event.kind);
-        let expected = if level < 9 {
-            EventKind::ClockRight
-        } else {
-            EventKind::ClockOff
-        };
-        assert_eq!(told, Some(expected));
+        });
     }
+    assert!(group.state.clocks_off().is_empty());
+    let told = group.state.events().next().map(|event| event.kind);
+    assert_eq!(told, Some(EventKind::ClockOff));
+}
+
+#[test]
+fn time_never_goes_back() {
+    let mut group = Group::begun();
+    group.now = START - 10_000;
+    group.done(Command::Tick);
+    assert_eq!(group.state.meta().time_ms, START);
 }

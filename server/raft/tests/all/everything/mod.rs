@@ -1,6 +1,6 @@
 //! Commands after which a state holds every kind of record that commands can make.
 
-mod later;
+mod lives;
 
 use krakend_domain::{
     AuditActor, AuditVia, BackendSample, BackupReport, Chunk, Claims, ClusterState, Command,
@@ -12,9 +12,7 @@ use krakend_domain::{
 use uuid::Uuid;
 
 use crate::support::clock;
-pub use later::{
-    EMPTY, GONE, kinds_of, of_level_7, of_level_8, of_level_9, of_level_11, refused_at_level_8,
-};
+pub use lives::{EMPTY, GONE, of_level_11, refused};
 
 /// One that is active, one that is down, one that was stopped.
 pub const NODES: [Uuid; 3] = [
@@ -40,7 +38,7 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::License => "licence",
         RecordKey::Token(_) => "token",
         RecordKey::JoinToken(_) => "join token",
-        RecordKey::Window(_) => "window of before level 5",
+        RecordKey::Window(_) => "minute of a group that forms",
         RecordKey::Event(..) => "event",
         RecordKey::Idempotency(_) => "idempotency key",
         RecordKey::IdempotencyAge(..) => "idempotency age",
@@ -71,9 +69,9 @@ pub fn kind(key: &RecordKey) -> &'static str {
     }
 }
 
-/// The kinds as of level 6; [`kinds_of`] has what came later.
-pub fn kinds_of_level_6() -> [&'static str; 34] {
-    [
+/// The kinds that a program of this level can read.
+pub fn kinds_of(level: u32) -> Vec<&'static str> {
+    let mut kinds = vec![
         "meta",
         "manager",
         "node",
@@ -83,7 +81,7 @@ pub fn kinds_of_level_6() -> [&'static str; 34] {
         "licence",
         "token",
         "join token",
-        "window of before level 5",
+        "minute of a group that forms",
         "event",
         "idempotency key",
         "idempotency age",
@@ -108,7 +106,13 @@ pub fn kinds_of_level_6() -> [&'static str; 34] {
         "drain",
         "drift",
         "removed managers",
-    ]
+        "node move",
+        "former node",
+    ];
+    if level >= 11 {
+        kinds.push("fleet's gateway");
+    }
+    kinds
 }
 
 /// The manager that came and went.
@@ -235,8 +239,8 @@ fn sample(seq: u64) -> Command {
     }
 }
 
-/// What any version knows: windows of statistics are kept in the old form.
-pub fn of_level_1() -> Vec<Command> {
+/// What a group may write before it is raised.
+pub fn while_forming() -> Vec<Command> {
     vec![
         version(1, None, "First version"),
         license(),
@@ -246,8 +250,8 @@ pub fn of_level_1() -> Vec<Command> {
     ]
 }
 
-/// Everything else, in a group that has begun its second epoch.
-pub fn of_level_6() -> Vec<Step> {
+/// Everything else that the first release writes, in a group that has begun its second epoch.
+pub fn of_the_first_release() -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let all = of_the_group()
         .into_iter()
@@ -281,6 +285,9 @@ pub fn of_level_6() -> Vec<Step> {
         node_id: NodeId(NODES[2]),
         hold_seat: true,
     }));
+    steps.extend(lives::of_versions());
+    steps.extend(lives::of_fleets());
+    steps.extend(lives::of_a_former_node());
     steps
 }
 

@@ -1,0 +1,125 @@
+//! Versions, fleets and nodes that come and go.
+
+use krakend_domain::{
+    Command, Digest, FleetName, GatewayKind, JoinTokenRecord, NodeId, Publication,
+};
+use uuid::Uuid;
+
+use super::{NODES, Step, audited, join_token, registration, sample};
+use crate::support::clock;
+
+/// A fleet that was removed.
+pub const GONE: &str = "gone";
+/// One that is there before its nodes.
+pub const EMPTY: &str = "empty";
+
+fn version(fleet: &FleetName, digest: u8) -> Command {
+    Command::Publish(Publication {
+        fleet: fleet.clone(),
+        parent: (digest > 1).then(|| Digest([digest - 1; 32])),
+        digest: Digest([digest; 32]),
+        body: vec![digest; 100].into(),
+        size_bytes: 100,
+        author: "admin".into(),
+        message: format!("Version {digest}"),
+    })
+}
+
+/// Versions without their documents, and a node at another address.
+pub(super) fn of_versions() -> Vec<Step> {
+    let edge: FleetName = "edge".parse().expect("a name");
+    let mut commands: Vec<_> = (1..=4).map(|digest| version(&edge, digest)).collect();
+    commands.push(Command::PruneVersions {
+        fleet: edge,
+        keep: 2,
+    });
+    let mut elsewhere = registration(0);
+    if let Command::RegisterNode(asked) = &mut elsewhere {
+        asked.gateway_address = "192.0.2.99:8080".into();
+    }
+    commands.push(elsewhere);
+    commands.into_iter().map(always).collect()
+}
+
+/// A fleet that came and went with all that it had, a join token that ended long ago, and a node whose goodbye names its lease.
+pub(super) fn of_fleets() -> Vec<Step> {
+    let gone: FleetName = GONE.parse().expect("a name");
+    let token = |id: u128, fleet: &FleetName, expires_ms| match join_token() {
+        Command::CreateJoinToken(usual) => Command::CreateJoinToken(JoinTokenRecord {
+            id: Uuid::from_u128(id),
+            fleet: fleet.clone(),
+            expires_ms,
+            ..usual
+        }),
+        other => other,
+    };
+    let commands = [
+        Command::CreateFleet {
+            name: gone.clone(),
+            by: "admin".into(),
+        },
+        version(&gone, 1),
+        token(31, &gone, clock() + 86_400_000),
+        audited(Command::RemoveFleet {
+            name: gone,
+            by: "admin".into(),
+        }),
+        token(32, &FleetName::default_fleet(), clock() - 8 * 86_400_000),
+        Command::Tick,
+        registration(2),
+    ];
+    let mut steps: Vec<Step> = commands.into_iter().map(always).collect();
+    steps.push(Box::new(|state, _| {
+        let node = state.node(NodeId(NODES[2])).expect("it registered");
+        Command::ReturnLease {
+            node_id: node.id,
+            until_ms: node.lease_until_ms,
+            hold_seat: true,
+        }
+    }));
+    steps
+}
+
+/// A node that was removed, and whose figures are still there.
+pub(super) fn of_a_former_node() -> Vec<Step> {
+    let node_id = NodeId(Uuid::from_u128(15));
+    let mut register = registration(2);
+    if let Command::RegisterNode(asked) = &mut register {
+        (asked.node_id, asked.name) = (node_id, "gateway-4".into());
+    }
+    let mut report = sample(1);
+    if let Command::RecordStatistics { node_id: of, .. } = &mut report {
+        *of = node_id;
+    }
+    let leave = Command::LeaveNode {
+        node_id,
+        hold_seat: false,
+    };
+    [register, report, leave].into_iter().map(always).collect()
+}
+
+/// A fleet that has no nodes and is meant for KrakenD.
+pub fn of_level_11() -> Vec<Step> {
+    let declare = audited(Command::DeclareFleet {
+        name: EMPTY.parse().expect("a name"),
+        gateway: GatewayKind::Krakend,
+        by: "admin".into(),
+    });
+    vec![always(declare)]
+}
+
+/// Its answer is kept for the key.
+pub fn refused() -> Command {
+    Command::Idempotent {
+        key: "refused".into(),
+        request: Digest([6; 32]),
+        command: Box::new(Command::RemoveFleet {
+            name: FleetName::default_fleet(),
+            by: "admin".into(),
+        }),
+    }
+}
+
+fn always(command: Command) -> Step {
+    Box::new(move |_, _| command.clone())
+}
