@@ -11,7 +11,7 @@ use crate::pages::overview::Overview;
 use crate::pure::route::{Page, Place, Section};
 use crate::ui::frame::Frame;
 use crate::ui::keyboard;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 use std::time::Duration;
 
 /// Puts the dashboard into the page.
@@ -21,7 +21,7 @@ pub fn mount() {
     if let Some(theme) = browser::recall("theme") {
         browser::set_theme(&theme);
     }
-    crate::view::mount(App);
+    leptos::mount::mount_to_body(App);
 }
 
 #[component]

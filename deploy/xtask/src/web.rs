@@ -7,8 +7,6 @@
 mod bindgen;
 mod bundle;
 mod inputs;
-mod names;
-mod plain;
 mod toolchain;
 
 use std::path::{Path, PathBuf};
@@ -19,16 +17,17 @@ use anyhow::{Context, Result, bail};
 
 /// The most that a browser may have to load, in bytes after compression.
 ///
-/// All pages together take 400,000: fonts 26,000, style 12,000, JavaScript 5,000, the module the rest. Of its code two fifths are what the
-/// pages draw, less than a tenth each the standard library and reading JSON, and signals, memos and effects no more than a fiftieth
-/// (`web/src/view/signal.rs`). wasm-opt 132 makes the module a tenth smaller and its gzip not at all.
+/// All pages together take 940,000: the module 890,000, fonts 26,000, style 14,000, JavaScript 9,000.
+///
+/// leptos' `--cfg erase_components` is not set: erased elements lose all attributes and get them anew whenever they are drawn again, which
+/// here is every second.
 const LIMIT_GZIP_BYTES: u64 = 1_000_000;
 
 /// The oldest wasm-opt that is used. Release 108 exports the wrong table where a module has two, and the page stays empty.
 const WASM_OPT_RELEASE: u32 = 116;
 
 /// The crates of this repository that the dashboard consists of.
-const OWN: [&str; 3] = ["krakend-web", "krakend-api", "krakend-view-macro"];
+const OWN: [&str; 2] = ["krakend-web", "krakend-api"];
 
 /// What `cargo xtask web` was asked for.
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -174,8 +174,7 @@ async fn viewers_may_look_only(page: &Page<'_>) -> Result<()> {
         "Configuration",
     )
     .await?;
-    page.shows("toast", "This needs a token with the role operator")
-        .await?;
+    page.shows("toast", "This needs the operator role").await?;
     page.sign_out().await?;
     page.sign_in().await
 }
@@ -202,6 +201,39 @@ async fn columns_are_kept(page: &Page<'_>) -> Result<()> {
     page.open("/nodes", "Nodes").await?;
     page.holds("the columns are still the chosen ones", shown)
         .await
+}
+
+/// New figures are written over the old ones: a row keeps its place and its focus.
+async fn figures_disturb_no_reader(page: &Page<'_>) -> Result<()> {
+    page.open("/nodes", "Nodes").await?;
+    page.holds(
+        "a row has the focus",
+        "const row = document.querySelector('[data-testid=\"node-row\"] .row-link'); row?.focus(); window.kept = row;
+         window.before = document.querySelector('.nodes-table tbody').innerText; return !!row && document.activeElement === row",
+    )
+    .await?;
+    page.holds(
+        "the same row has it among new figures",
+        "return document.querySelector('.nodes-table tbody').innerText !== window.before && document.activeElement === window.kept",
+    )
+    .await
+}
+
+/// A word that names no node leads to the endpoint that has it.
+async fn endpoints_are_found(page: &Page<'_>) -> Result<()> {
+    page.open("/", "Overview").await?;
+    page.is_loaded().await?;
+    page.paste("search", "documents").await?;
+    page.browser
+        .run("document.querySelector('[data-testid=\"search\"]').dispatchEvent(new KeyboardEvent('keydown', {key: 'Enter', bubbles: true}))")
+        .await?;
+    page.shows("page-title", "Traffic").await?;
+    page.holds(
+        "its traffic is shown, and of the backends its own",
+        "const rows = id => [...document.querySelectorAll(`[data-testid=\"${id}\"]`)].map(r => r.innerText);
+         return rows('endpoint').length === 1 && rows('endpoint')[0].includes('/documents/') && rows('backend').length === 1 && rows('backend')[0].includes('/documents/')",
+    )
+    .await
 }
 
 /// What each number of the overview opens, reached by the keyboard as well.
@@ -296,6 +328,8 @@ async fn everything(page: &Page<'_>, dir: &Path, pool: &Pool, backends: [&str; 2
     steps_and_seats_are_seen(page, id, name).await?;
     the_badge_tells_the_version_at_once(page).await?;
     columns_are_kept(page).await?;
+    figures_disturb_no_reader(page).await?;
+    endpoints_are_found(page).await?;
     managers_are_measured(page).await?;
     numbers_open_where_they_come_from(page).await?;
     traffic::charts_as_tables_and_between_times(page, dir).await?;

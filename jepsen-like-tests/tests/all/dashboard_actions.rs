@@ -78,7 +78,7 @@ async fn drain_and_restart(page: &Page<'_>, pool: &Pool) -> Result<()> {
     told(page, &path, |node| node["draining_since"].is_null()).await?;
     health_is(pool, 0, 200).await?;
     page.click("node-restart").await?;
-    agree(page, None, "restarts its gateway").await?;
+    agree(page, None, "is restarting its gateway").await?;
     told(page, "/v1/events?history=true&limit=100", |told| {
         one(told, "events", "kind", "gateway_restarted").is_some_and(|it| it["subject_id"] == id)
     })
@@ -175,7 +175,7 @@ async fn create_and_revoke_a_token(page: &Page<'_>, dir: &Path) -> Result<()> {
     let row = format!("token-row\"][data-name=\"{NAME}");
     page.holds(
         "its limits are listed",
-        &format!("return /default.*50 req\\/s, 4 at once/s.test(document.querySelector('[data-testid=\"{row}\"]')?.innerText ?? '')"),
+        &format!("return /default.*50 req\\/s, 4 concurrent/s.test(document.querySelector('[data-testid=\"{row}\"]')?.innerText ?? '')"),
     )
     .await?;
     press_in(page, &row, "revoke").await?;
@@ -221,12 +221,12 @@ async fn a_managers_life(page: &Page<'_>) -> Result<()> {
     page.open("/managers", "Managers").await?;
     page.click("menu-manager-4").await?;
     page.click("menu-promote").await?;
-    page.shows("toast", "manager-4 votes").await?;
+    page.shows("toast", "manager-4 is a voter").await?;
     told(page, list, |told| votes(told) == Some(true)).await?;
     page.open("/managers", "Managers").await?;
     page.click("menu-manager-4").await?;
     page.click("menu-lead").await?;
-    agree(page, None, "manager-4 leads").await?;
+    agree(page, None, "manager-4 is the leader").await?;
     told(page, "/v1/status", |it| it["leader_name"] == "manager-4").await?;
     // The leader's row goes to the top: not while it is clicked.
     page.open("/managers", "Managers").await?;
@@ -236,7 +236,7 @@ async fn a_managers_life(page: &Page<'_>) -> Result<()> {
     told(page, list, |told| votes(told).is_none()).await?;
     let before = told(page, "/v1/status", |it| it["leader_id"].is_string()).await?;
     page.click("transfer").await?;
-    agree(page, None, "leads").await?;
+    agree(page, None, "is the leader").await?;
     let leader = &before["leader_id"];
     told(page, "/v1/status", |it| {
         it["leader_id"].is_string() && it["leader_id"] != *leader
@@ -257,7 +257,7 @@ async fn install_and_remove_a_licence(page: &Page<'_>) -> Result<()> {
     page.paste("licence-text", licence.trim()).await?;
     page.click("verify-licence").await?;
     page.click("confirm-licence").await?;
-    page.shows("toast", "The licence is installed").await?;
+    page.shows("toast", "Licence installed").await?;
     page.shows("signed-with", "HS256").await?;
     let told = page.api("/v1/license").await?;
     ensure!(
@@ -265,7 +265,7 @@ async fn install_and_remove_a_licence(page: &Page<'_>) -> Result<()> {
         "{told}"
     );
     page.click("remove-licence").await?;
-    agree(page, Some("remove"), "The licence is removed").await?;
+    agree(page, Some("remove"), "Licence removed").await?;
     let told = page.api("/v1/license").await?;
     ensure!(told["subscriber"].is_null(), "{told}");
     Ok(())

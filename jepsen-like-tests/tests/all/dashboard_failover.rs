@@ -198,20 +198,30 @@ async fn a_draft_keeps_the_page_where_it_is_and_the_way_is_shown() -> Result<()>
         )
         .await?;
         page.paste("editor", DOCUMENT).await?;
+        // On every page: another address has a storage of its own.
+        page.open("/nodes", "Nodes").await?;
         state_is(&browser, "live").await?;
         host(&browser).await?
     };
     group.kill(0).await?;
     let way = browser.text("elsewhere", LIMIT).await?;
-    ensure!(way.contains("answers"), "{way}");
+    ensure!(way.contains("Switch to"), "{way}");
     let alert = "return document.querySelector('.status-line [role=alert]')?.innerText ?? ''";
     let alert = browser.run(alert).await?.to_string();
-    ensure!(alert.contains("does not answer since"), "{alert}");
+    ensure!(alert.contains("No response from"), "{alert}");
     ensure!(host(&browser).await? == first, "the draft was left behind");
-    let draft = browser
-        .run("return document.querySelector('[data-testid=\"editor\"]').value")
-        .await?;
+    let draft = "return localStorage.getItem('draft:default')";
+    let draft = browser.run(draft).await?;
     ensure!(draft == DOCUMENT, "{draft}");
+    {
+        let page = Page::new(&browser, &group, 0);
+        page.click("elsewhere").await?;
+        page.holds(
+            "it is asked before the draft stays behind",
+            "const d = document.querySelector('dialog[open]'); const asks = (d?.innerText ?? '').includes('Switch without your draft?'); if (asks) d.querySelector('.dialog-foot .button').click(); return asks",
+        )
+        .await?;
+    }
     group.restart(0)?;
     state_is(&browser, "live").await?;
     let way = browser
@@ -273,7 +283,7 @@ async fn without_a_leader_the_page_says_so_and_recovers_by_itself() -> Result<()
     }
     group.restart(others[0])?;
     let page = Page::new(&browser, &group, stays);
-    page.shows("status-line", "leads, term").await?;
+    page.shows("status-line", "Leader manager").await?;
     page.holds(
         "the red band is gone",
         "return !document.querySelector('.status-line.no-leader')",

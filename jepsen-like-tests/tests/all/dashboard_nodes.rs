@@ -16,9 +16,9 @@ use crate::page::{Page, pictures};
 const NODES: usize = 1_100;
 /// With forty rows and their cells a page has some thousand elements; with all rows it would have sixty thousand.
 const MOST_ROWS: i64 = 120;
-/// What the first view may ask for, and load with an empty cache: the dashboard (400,000 bytes at most) and a kilobyte for each node.
+/// What the first view may ask for, and load with an empty cache: the dashboard (1,000,000 bytes at most) and a kilobyte for each node.
 const MOST_REQUESTS: u64 = 30;
-const MOST_BYTES: u64 = 400_000 + 1_100 * NODES as u64;
+const MOST_BYTES: u64 = 1_000_000 + 1_100 * NODES as u64;
 
 async fn run(command: &mut Command, limit: Duration) -> Result<String> {
     let output = tokio::time::timeout(limit, command.kill_on_drop(true).output())

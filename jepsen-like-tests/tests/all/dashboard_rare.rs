@@ -13,9 +13,9 @@ use crate::pool::Pool;
 
 /// Test id of a button that asks, and what the question must say.
 const QUESTIONS: [(&str, &str); 3] = [
-    ("node-drain", "It takes no new traffic"),
-    ("node-restart", "No request is lost"),
-    ("node-remove", "Its seat is free at once"),
+    ("node-drain", "No new traffic"),
+    ("node-restart", "No requests are lost"),
+    ("node-remove", "Its seat is free immediately"),
 ];
 
 async fn sign_in(page: &Page<'_>, dir: &Path) -> Result<()> {
@@ -23,7 +23,7 @@ async fn sign_in(page: &Page<'_>, dir: &Path) -> Result<()> {
     page.browser.open(&page.base).await?;
     page.holds(
         "the manager answers and has a leader, as the login page says",
-        "return / answers\\s*the group has a leader/.test(document.querySelector('.login-foot')?.innerText ?? '')",
+        "return / is up\\s*ready/.test(document.querySelector('.login-foot')?.innerText ?? '')",
     )
     .await?;
     page.picture(dir, "login").await?;
@@ -31,7 +31,7 @@ async fn sign_in(page: &Page<'_>, dir: &Path) -> Result<()> {
     page.browser.click("login-submit").await?;
     page.holds(
         "the wrong token is told",
-        "return /not known here/.test(document.querySelector('#token-wrong')?.innerText ?? '')",
+        "return /Unknown or revoked/.test(document.querySelector('#token-wrong')?.innerText ?? '')",
     )
     .await?;
     page.picture(dir, "login-wrong").await?;

@@ -39,9 +39,10 @@ async fn what_cannot_be_read_is_told(page: &Page<'_>, dir: &Path) -> Result<()> 
     ] {
         page.open(path, title).await?;
         page.shows("failed", "Could not load").await?;
-        page.shows("failed", "Next try at").await?;
+        page.shows("failed", "Retrying at").await?;
     }
-    let calm = "return /No drift|Nothing needs you|no data yet/.test(document.querySelector('#sheet').innerText)";
+    let calm =
+        "return /No drift|All clear|no data yet/.test(document.querySelector('#sheet').innerText)";
     ensure!(page.browser.run(calm).await? == false, "no drift is seen");
     page.open("/", "Overview").await?;
     page.holds(
@@ -67,7 +68,7 @@ async fn every_alarm_can_be_seen(page: &Page<'_>) -> Result<()> {
     page.open("/", "Overview").await?;
     page.holds(
         "all alarms are listed when they are asked for",
-        "const more = document.querySelector('[data-testid=\"more-attention\"]'); if (more?.innerText.startsWith('and')) more.click(); return document.querySelector('.attention').innerText.includes('number 7')",
+        "const more = document.querySelector('[data-testid=\"more-attention\"]'); if (more?.innerText.endsWith('more')) more.click(); return document.querySelector('.attention').innerText.includes('number 7')",
     )
     .await?;
     page.browser.not_before_pages(key).await
@@ -76,7 +77,7 @@ async fn every_alarm_can_be_seen(page: &Page<'_>) -> Result<()> {
 /// Of three fields the wrong one has the mark, and readers hear of the group what they see.
 async fn wrong_fields_are_marked_and_the_group_is_announced(page: &Page<'_>) -> Result<()> {
     page.open("/tokens", "Tokens").await?;
-    page.shows("announced", "manager-1 leads").await?;
+    page.shows("announced", "Leader manager-1").await?;
     page.click("create-token").await?;
     page.is_there("token-name").await?;
     page.browser.type_into("token-name", "x").await?;

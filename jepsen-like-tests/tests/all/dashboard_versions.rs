@@ -16,8 +16,8 @@ use crate::pool::Pool;
 const VERSIONS: &str = "/v1/fleets/default/versions";
 /// The page lists the newest 200 versions and reads 500 records of the trail at first.
 const MANY: u64 = 520;
-/// What the page may add to the browser's own time from a key to the next frame, the quickest of ten, in a document of 5,000 lines.
-const KEY_MS: f64 = 60.0;
+/// What a key may change in the page of a document of 5,000 lines: drawn anew, it would be thousands of things.
+const MOST_CHANGES: u64 = 40;
 
 fn document(timeout: &str) -> String {
     let backend = json!([{"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]);
@@ -49,7 +49,7 @@ async fn draft(page: &Page<'_>, timeout: &str) -> Result<()> {
     text_is(page, "version").await?;
     page.paste("editor", &document(timeout)).await?;
     page.click("check").await?;
-    page.shows("check-summary", "nothing found").await
+    page.shows("check-summary", "No problems found").await
 }
 
 /// Endpoints of twelve lines each when they are indented; the `wrong` ones have a timeout that is none.
@@ -97,24 +97,21 @@ async fn findings_are_at_their_lines(page: &Page<'_>, dir: &Path) -> Result<()> 
          return field.value?.slice(field.selectionStart).startsWith('\"3x\"') && mark.top >= box.top && mark.bottom <= box.bottom && /^Error: .*3x/.test(document.querySelector('[data-testid=\"line-finding\"]').innerText)",
     )
     .await?;
-    let keys = format!(
-        "{MARKED} field.setSelectionRange(2, 2);
-         const quickest = async (keys, told) => {{
-             const times = [];
-             for (const key of keys) {{
-                 field.setRangeText(key, field.selectionStart, field.selectionEnd, 'end'); const began = performance.now();
-                 if (told) field.dispatchEvent(new Event('input', {{bubbles: true}}));
-                 await new Promise(done => requestAnimationFrame(() => setTimeout(done))); times.push(performance.now() - began);
-             }}
-             return Math.min(...times);
-         }};
-         return [await quickest('abcdefghij', false), await quickest('klmnopqr\\n\\n', true)]"
-    );
+    let keys = "const field = document.querySelector('[data-testid=\"editor\"]'); field.setSelectionRange(2, 2); const counts = [];
+         for (const key of 'klmnopqr\\n\\n') {
+             let count = 0; const observer = new MutationObserver(all => count += all.length);
+             observer.observe(document.querySelector('.editor-page'), {subtree: true, childList: true, characterData: true, attributes: true});
+             field.setRangeText(key, field.selectionStart, field.selectionEnd, 'end'); field.dispatchEvent(new Event('input', {bubbles: true}));
+             await new Promise(done => requestAnimationFrame(() => setTimeout(done))); observer.disconnect(); counts.push(count);
+         }
+         return Math.max(...counts)";
     let keys = format!("return (async () => {{ {keys} }})()");
-    let quickest = page.browser.run(&keys).await?;
-    println!("a key in 5,000 lines, without the page and with it: {quickest} ms or more");
-    let time = |at: usize| quickest[at].as_f64().with_context(|| quickest.to_string());
-    ensure!(time(1)? - time(0)? < KEY_MS, "typing is slow: {quickest}");
+    let most = page.browser.run(&keys).await?;
+    ensure!(
+        most.as_u64()
+            .is_some_and(|most| (1..=MOST_CHANGES).contains(&most)),
+        "a key changes {most} things in the page"
+    );
     let moved = format!("{MARKED} return wrong.length > 2");
     page.holds("the marks went with their lines", &moved)
         .await?;
@@ -146,7 +143,7 @@ async fn somebody_else_is_first(page: &Page<'_>, dir: &Path, maria: &str) -> Res
         page.click("confirm").await?;
         page.holds(
             "the page says who published what",
-            &format!("const t = document.querySelector('dialog[open]')?.innerText ?? ''; return t.includes('maria published v{theirs}') && /timeout.*7s/.test(t) && t.includes('Your text against v{theirs}') && !/If-Match/i.test(t)"),
+            &format!("const t = document.querySelector('dialog[open]')?.innerText ?? ''; return t.includes('maria published v{theirs}') && /timeout.*7s/.test(t) && t.includes('Changes since v{theirs}') && !/If-Match/i.test(t)"),
         )
         .await?;
         if answer == "back" {
@@ -170,7 +167,7 @@ async fn somebody_else_is_first(page: &Page<'_>, dir: &Path, maria: &str) -> Res
     Ok(())
 }
 
-/// Neither "Discard" nor "Start from it" takes what was written without a question.
+/// Neither "Discard" nor "Start over from it" takes what was written without a question.
 async fn drafts_are_not_lost_by_a_click(page: &Page<'_>, maria: &str) -> Result<()> {
     draft(page, "11s").await?;
     page.click("discard").await?;
@@ -181,7 +178,7 @@ async fn drafts_are_not_lost_by_a_click(page: &Page<'_>, maria: &str) -> Result<
     text_is(page, "4s").await?;
     draft(page, "12s").await?;
     let theirs = publish_as(page, maria, document("8s")).await?;
-    page.shows("start-from-it", "Start from it").await?;
+    page.shows("start-from-it", "Start over from it").await?;
     page.click("start-from-it").await?;
     decline(page).await?;
     text_is(page, "12s").await?;
@@ -192,10 +189,29 @@ async fn drafts_are_not_lost_by_a_click(page: &Page<'_>, maria: &str) -> Result<
     let head = page.browser.run(head).await?;
     ensure!(
         head.as_str()
-            .is_some_and(|it| it.contains(&format!("parent v{theirs}"))),
+            .is_some_and(|it| it.contains(&format!("based on v{theirs}"))),
         "{head}"
     );
     Ok(())
+}
+
+/// Before a version is published, the page names the endpoints that go with it.
+async fn what_goes_is_named_first(page: &Page<'_>) -> Result<()> {
+    page.open("/configuration/editor", "Configuration").await?;
+    text_is(page, "version").await?;
+    let other = document("3s").replace("\"/a\"", "\"/other\"");
+    page.paste("editor", &other).await?;
+    page.click("check").await?;
+    page.shows("check-summary", "No problems found").await?;
+    page.click("publish").await?;
+    page.holds(
+        "the question names the endpoint",
+        "return /Removes 1 endpoint:\\s*GET \\/a/.test(document.querySelector('dialog[open]')?.innerText ?? '')",
+    )
+    .await?;
+    decline(page).await?;
+    page.click("discard").await?;
+    page.click("confirm").await
 }
 
 /// What somebody wrote into the file of a gateway becomes the next version, by the page alone.
@@ -216,7 +232,7 @@ async fn a_changed_file_is_published(page: &Page<'_>, pool: &Pool) -> Result<()>
     page.click("adopt").await?;
     text_is(page, "by hand").await?;
     page.click("check").await?;
-    page.shows("check-summary", "nothing found").await?;
+    page.shows("check-summary", "No problems found").await?;
     page.click("publish").await?;
     page.click("confirm").await?;
     page.shows("toast", &format!("v{} is published", before + 1))
@@ -295,6 +311,7 @@ async fn everything(page: &Page<'_>, dir: &Path, pool: &Pool) -> Result<()> {
     findings_are_at_their_lines(page, dir).await?;
     somebody_else_is_first(page, dir, maria).await?;
     drafts_are_not_lost_by_a_click(page, maria).await?;
+    what_goes_is_named_first(page).await?;
     a_changed_file_is_published(page, pool).await?;
     two_are_compared_and_one_is_saved(page).await?;
     what_is_old_is_found(page).await?;

@@ -1,13 +1,11 @@
 //! Requests to the manager that served the page.
 
-use std::pin::Pin;
-
-use crate::pure::{format, json, read};
+use crate::pure::format;
+use gloo_net::http::{Method, RequestBuilder, Response};
 use krakend_api::{PROBLEM_CONTENT_TYPE, Problem, Session};
 use serde::de::DeserializeOwned;
-use wasm_bindgen::{JsCast, JsValue};
-use wasm_bindgen_futures::JsFuture;
-use web_sys::{Headers, RequestCache, RequestCredentials, RequestInit, Response};
+use serde_json::json;
+use web_sys::{RequestCache, RequestCredentials};
 
 /// Why a request gave no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +51,7 @@ impl Failure {
     #[must_use]
     pub fn text(&self) -> String {
         match self {
-            Self::SignedOut(detail) if detail.is_empty() => "The session is over.".to_owned(),
+            Self::SignedOut(detail) if detail.is_empty() => "Your session has expired.".to_owned(),
             Self::SignedOut(detail) => detail.clone(),
             Self::Answered {
                 status,
@@ -62,22 +60,21 @@ impl Failure {
             } => {
                 if let Some(newer) = &problem.current {
                     return format!(
-                        "{} has published v{} meanwhile.",
+                        "{} published v{} in the meantime.",
                         newer.author, newer.number
                     );
                 }
-                let mut text = if self.is_refusal() {
-                    format::sentence(detail)
-                } else {
-                    format!("The manager answered {status}. {detail}")
+                let mut text = match detail.is_empty() {
+                    true => format!("The manager answered with status {status}"),
+                    false => format::sentence(detail),
                 };
                 if !text.ends_with(['.', '!', '?', ' ']) {
                     text.push('.');
                 }
                 text
             }
-            Self::Silent => "The manager does not answer.".to_owned(),
-            Self::Unreadable => "The manager's answer could not be read.".to_owned(),
+            Self::Silent => "No response from the manager.".to_owned(),
+            Self::Unreadable => "Unexpected response from the manager.".to_owned(),
         }
     }
 }
@@ -87,7 +84,7 @@ impl Failure {
 /// # Errors
 /// See [`Failure`].
 pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
-    parse(&send("GET", path, None, &[]).await?)
+    parse(&send(Method::GET, path, None, &[]).await?)
 }
 
 /// Reads a resource as text.
@@ -95,12 +92,7 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
 /// # Errors
 /// See [`Failure`].
 pub async fn get_text(path: &str) -> Result<String, Failure> {
-    send("GET", path, None, &[]).await
-}
-
-/// Reads a resource as text and hands it on, at some later time. One future for all who ask so.
-pub fn ask(path: String, then: Box<dyn FnOnce(Result<String, Failure>)>) {
-    leptos::task::spawn_local(async move { then(get_text(&path).await) });
+    send(Method::GET, path, None, &[]).await
 }
 
 /// Changes something; the answer as text, empty where it has no body. The same key makes a repetition harmless.
@@ -108,7 +100,7 @@ pub fn ask(path: String, then: Box<dyn FnOnce(Result<String, Failure>)>) {
 /// # Errors
 /// See [`Failure`].
 pub async fn write(
-    method: &str,
+    method: Method,
     path: &str,
     body: Option<&str>,
     headers: &[(&str, &str)],
@@ -124,7 +116,7 @@ pub async fn write(
 /// # Errors
 /// See [`Failure`].
 pub async fn post<T: DeserializeOwned>(path: &str, body: &str) -> Result<T, Failure> {
-    parse(&send("POST", path, Some(body), &[]).await?)
+    parse(&send(Method::POST, path, Some(body), &[]).await?)
 }
 
 /// Exchanges an access token, or a ticket from another manager, for this host's session.
@@ -132,8 +124,8 @@ pub async fn post<T: DeserializeOwned>(path: &str, body: &str) -> Result<T, Fail
 /// # Errors
 /// See [`Failure`].
 pub async fn sign_in(token: &str) -> Result<Session, Failure> {
-    let body = json::object(&[("token", json::string(token))]);
-    post("/v1/session", &body).await
+    let body = json!({ "token": token });
+    post("/v1/session", &body.to_string()).await
 }
 
 /// Deletes a resource; the answer has no body.
@@ -141,7 +133,7 @@ pub async fn sign_in(token: &str) -> Result<Session, Failure> {
 /// # Errors
 /// See [`Failure`].
 pub async fn delete(path: &str) -> Result<(), Failure> {
-    send("DELETE", path, None, &[]).await.map(|_| ())
+    send(Method::DELETE, path, None, &[]).await.map(|_| ())
 }
 
 /// Asks whether the manager is ready, which it tells without a session: it has a leader then.
@@ -149,28 +141,19 @@ pub async fn delete(path: &str) -> Result<(), Failure> {
 /// # Errors
 /// Only when it does not answer at all.
 pub async fn ready() -> Result<bool, Failure> {
-    Ok(fetch("GET", "/readyz", None, &[]).await?.ok())
+    Ok(fetch(Method::GET, "/readyz", None, &[]).await?.ok())
 }
 
-/// Sends a request and gives the answer's text. In a box: otherwise each of its callers has a copy of all that it awaits.
-fn send<'a>(
-    method: &'a str,
-    path: &'a str,
-    body: Option<&'a str>,
-    headers: &'a [(&'a str, &'a str)],
-) -> Pin<Box<dyn Future<Output = Result<String, Failure>> + 'a>> {
-    Box::pin(answer(method, path, body, headers))
-}
-
-async fn answer(
-    method: &str,
+/// Sends a request and gives the answer's text.
+async fn send(
+    method: Method,
     path: &str,
     body: Option<&str>,
     headers: &[(&str, &str)],
 ) -> Result<String, Failure> {
     let response = fetch(method, path, body, headers).await?;
     if response.ok() {
-        return text(&response).await;
+        return response.text().await.map_err(|_| Failure::Silent);
     }
     let problem = problem(&response).await.unwrap_or_default();
     let detail = problem.detail.clone();
@@ -185,34 +168,29 @@ async fn answer(
 }
 
 async fn fetch(
-    method: &str,
+    method: Method,
     path: &str,
     body: Option<&str>,
-    more: &[(&str, &str)],
+    headers: &[(&str, &str)],
 ) -> Result<Response, Failure> {
-    let window = web_sys::window().ok_or(Failure::Silent)?;
-    let headers = Headers::new().map_err(|_| Failure::Silent)?;
-    // A page of another site cannot set this header without the manager's leave.
-    let set = |name, value| headers.set(name, value).map_err(|_| Failure::Silent);
-    set("X-Requested-With", "krakend-dashboard")?;
-    set("Accept", "application/json")?;
-    for (name, value) in more {
-        set(name, value)?;
+    let mut request = RequestBuilder::new(path)
+        .method(method)
+        .credentials(RequestCredentials::SameOrigin)
+        .cache(RequestCache::NoStore)
+        // A page of another site cannot set this header without the manager's leave.
+        .header("X-Requested-With", "krakend-dashboard")
+        .header("Accept", "application/json");
+    for (name, value) in headers {
+        request = request.header(name, value);
     }
-    let init = RequestInit::new();
-    init.set_method(method);
-    init.set_credentials(RequestCredentials::SameOrigin);
-    init.set_cache(RequestCache::NoStore);
-    if let Some(body) = body {
-        set("Content-Type", "application/json")?;
-        init.set_body(&JsValue::from_str(body));
-    }
-    init.set_headers(&headers);
-    let answer = JsFuture::from(window.fetch_with_str_and_init(path, &init)).await;
-    answer
-        .map_err(|_| Failure::Silent)?
-        .dyn_into()
-        .map_err(|_| Failure::Silent)
+    let request = match body {
+        Some(body) => request
+            .header("Content-Type", "application/json")
+            .body(body),
+        None => request.build(),
+    };
+    let request = request.map_err(|_| Failure::Silent)?;
+    request.send().await.map_err(|_| Failure::Silent)
 }
 
 /// Reads a value out of text.
@@ -220,19 +198,13 @@ async fn fetch(
 /// # Errors
 /// It is not what the API promises.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
-    read::from_str(text).ok_or(Failure::Unreadable)
+    serde_json::from_str(text).map_err(|_| Failure::Unreadable)
 }
 
 async fn problem(response: &Response) -> Option<Problem> {
-    let kind = response.headers().get("content-type").ok().flatten()?;
+    let kind = response.headers().get("content-type")?;
     if !kind.starts_with(PROBLEM_CONTENT_TYPE) {
         return None;
     }
-    read::from_str(&text(response).await.ok()?)
-}
-
-async fn text(response: &Response) -> Result<String, Failure> {
-    let promise = response.text().map_err(|_| Failure::Silent)?;
-    let value = JsFuture::from(promise).await.map_err(|_| Failure::Silent)?;
-    value.as_string().ok_or(Failure::Unreadable)
+    response.json().await.ok()
 }

@@ -78,6 +78,17 @@ pub fn recall(key: &str) -> Option<String> {
     storage()?.get_item(key).ok().flatten()
 }
 
+/// Whether anything but an empty text is remembered under a name that begins so.
+#[must_use]
+pub fn remembers_any(prefix: &str) -> bool {
+    let Some(storage) = storage() else {
+        return false;
+    };
+    let names = (0..storage.length().unwrap_or(0)).filter_map(|at| storage.key(at).ok().flatten());
+    let mut names = names.filter(|name| name.starts_with(prefix) && !name.ends_with(":parent"));
+    names.any(|name| recall(&name).is_some_and(|text| !text.is_empty()))
+}
+
 /// Remembers a choice, or a draft. False where the browser has no room for it, or storage is off: then it holds until the page is left.
 pub fn remember(key: &str, value: &str) -> bool {
     storage().is_some_and(|storage| storage.set_item(key, value).is_ok())

@@ -1,12 +1,13 @@
 //! What the reader chooses and may do, and what the page remembers of it.
 
-use krakend_api::{Event, Role};
+use krakend_api::{Event, Role, RolloutProgress};
+use leptos::prelude::*;
 
 use super::browser;
-use super::store::{Login, Remote, Store, Toast};
+use super::store::{Login, Newest, Remote, Store, Toast};
 use crate::pure::chart::Moment;
 use crate::pure::series::Now;
-use crate::pure::{event, route};
+use crate::pure::{event, rollout, route};
 
 /// Ranges of the charts, in seconds.
 pub const RANGES: [(u32, &str); 6] = [
@@ -65,6 +66,37 @@ impl Store {
         super::stream::open(self);
     }
 
+    /// The newest version, and how far the nodes are with it: the same wherever it is told.
+    #[must_use]
+    pub fn rollout(&self) -> Option<(u64, RolloutProgress)> {
+        let (number, told) = self.newest.with(|n| {
+            let newest = n.value.as_ref()?.as_ref()?;
+            Some((newest.number, newest.rollout.clone()))
+        })?;
+        let now = self.nodes.with(|n| {
+            let nodes = n.value.as_deref()?;
+            Some(rollout::progress(nodes, number, &told))
+        });
+        Some((number, now.unwrap_or(told)))
+    }
+
+    /// Address of the newest version with its document; empty while there is none.
+    #[must_use]
+    pub fn newest_version(&self) -> String {
+        let newest = |n: &Remote<Option<Newest>>| Some(n.value.as_ref()?.as_ref()?.number);
+        let fleet = route::encode(&self.fleet_name.get());
+        self.newest.with(newest).map_or_else(String::new, |number| {
+            format!("/v1/fleets/{fleet}/versions/{number}?consistency=stale")
+        })
+    }
+
+    /// True while nodes are applying the newest version.
+    #[must_use]
+    pub fn is_publishing(&self) -> bool {
+        self.rollout()
+            .is_some_and(|(_, progress)| rollout::is_running(&progress))
+    }
+
     /// What the charts of the fleet mark.
     #[must_use]
     pub fn moments(&self) -> Vec<Moment> {
@@ -97,7 +129,7 @@ impl Store {
         };
         (role < need).then(|| {
             let word = crate::pure::format::role(need);
-            format!("This needs a token with the role {word}.")
+            format!("This needs the {word} role.")
         })
     }
 
@@ -108,12 +140,12 @@ impl Store {
             return Some(lacking);
         }
         if self.is_stale() {
-            return Some("The manager does not answer.".to_owned());
+            return Some("No response from the manager.".to_owned());
         }
         let no_leader = self
             .status
             .with(|s| s.value.as_ref().is_some_and(|s| s.leader_id.is_none()));
-        no_leader.then(|| "There is no leader: nothing can be changed.".to_owned())
+        no_leader.then(|| "No leader: changes are blocked.".to_owned())
     }
 
     /// Says what came of something.

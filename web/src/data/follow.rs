@@ -5,17 +5,17 @@
 //! knows by the same host name. Under another one the page exchanges a ticket, which the stream renews and which lives for minutes;
 //! without it the sign-in page opens, with the page that was asked for behind it.
 
+use leptos::prelude::*;
 use std::cell::RefCell;
 
+use gloo_net::http::RequestBuilder;
 use leptos::task::spawn_local;
-use wasm_bindgen_futures::JsFuture;
-use web_sys::{RequestCredentials, RequestInit, RequestMode};
+use web_sys::{RequestCache, RequestCredentials, RequestMode};
 
 use super::browser;
 use super::model::{Connection, Elsewhere};
 use super::store::Store;
 use crate::pure::follow;
-use crate::pure::route::Page;
 
 thread_local! {
     /// Keeps the reader signed in at another manager; nowhere else is it kept.
@@ -88,22 +88,21 @@ pub fn arrive() {
 
 /// True while something is typed or shown that would be lost: then the reader says when to go.
 fn is_busy(store: Store) -> bool {
-    let editor = store
-        .place
-        .with_untracked(|place| matches!(place.page, Page::Editor));
+    // Another address has a storage of its own: a draft would stay behind.
+    has_draft(store) || browser::has("dialog[open]")
+}
+
+/// True while this browser keeps a draft for this address, of whichever fleet.
+pub fn has_draft(store: Store) -> bool {
     let unsaved = store.unsaved.with_untracked(|all| !all.is_empty());
-    unsaved || (editor && store.draft().is_some()) || browser::has("dialog[open]")
+    unsaved || browser::remembers_any("draft:")
 }
 
 /// Whether anybody answers there; what it answers cannot be read.
 async fn answers(url: &str) -> bool {
-    let Some(window) = web_sys::window() else {
-        return false;
-    };
-    let init = RequestInit::new();
-    init.set_mode(RequestMode::NoCors);
-    init.set_credentials(RequestCredentials::Omit);
-    init.set_cache(web_sys::RequestCache::NoStore);
-    let asked = window.fetch_with_str_and_init(url, &init);
-    JsFuture::from(asked).await.is_ok()
+    let request = RequestBuilder::new(url)
+        .mode(RequestMode::NoCors)
+        .credentials(RequestCredentials::Omit)
+        .cache(RequestCache::NoStore);
+    request.send().await.is_ok()
 }

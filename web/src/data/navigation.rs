@@ -7,7 +7,7 @@ use web_sys::{Element, MouseEvent};
 use super::browser;
 use super::store::Store;
 use crate::pure::route::{self, Place};
-use crate::view::prelude::Effect;
+use leptos::prelude::*;
 
 /// The address as it is shown: where there are several fleets, it names the one that the page is of.
 fn whole(store: Store, address: &str) -> String {

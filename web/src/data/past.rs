@@ -1,13 +1,15 @@
 //! Events of past days, for pages that draw a history.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::view::prelude::*;
 use krakend_api::{Event, EventList};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
 
-use super::api::{self, Failure};
+use super::api;
 use super::store::{Remote, Store};
-use crate::pure::{clock, order};
+use crate::pure::clock;
 
 const DAY_MS: i64 = 86_400_000;
 /// Events of one answer, and how many answers are asked for at most when the page opens.
@@ -20,44 +22,28 @@ type Wanted = Arc<dyn Fn(&Event) -> bool + Send + Sync>;
 /// The `wanted` events of the last `days`, newest first: all of them once, then what is new with every beat.
 pub fn events(store: Store, days: i64, wanted: Wanted) -> RwSignal<Remote<EventList>> {
     let into = RwSignal::new(Remote::<EventList>::default());
-    Effect::new(move |before| {
+    Effect::new(move |before: Option<()>| {
         store.beat.track();
-        read(Reading {
-            into,
-            wanted: Arc::clone(&wanted),
-            since: store.now_ms() - days * DAY_MS,
-            pages: if before.is_none() { MAX_PAGES } else { 1 },
-            cursor: String::new(),
-        });
+        let since = store.now_ms() - days * DAY_MS;
+        let pages = if before.is_none() { MAX_PAGES } else { 1 };
+        spawn_local(read(into, Arc::clone(&wanted), since, pages));
     });
     into
 }
 
-/// What is left to read.
-struct Reading {
-    into: RwSignal<Remote<EventList>>,
-    wanted: Wanted,
-    since: i64,
-    pages: usize,
-    cursor: String,
-}
-
 /// Newest first; only what is wanted is kept.
-fn read(mut rest: Reading) {
-    let path = format!(
-        "/v1/events?history=true&limit={PAGE}&consistency=stale{}",
-        rest.cursor
-    );
-    let then = move |answer: Result<String, Failure>| {
-        let list = answer.and_then(|text| api::parse::<EventList>(&text));
-        let into = rest.into;
+async fn read(into: RwSignal<Remote<EventList>>, wanted: Wanted, since: i64, pages: usize) {
+    let mut cursor = String::new();
+    for _ in 0..pages {
+        let path = format!("/v1/events?history=true&limit={PAGE}&consistency=stale{cursor}");
+        let list = api::get::<EventList>(&path).await;
         // The page may be gone by now.
         let next = into.try_update(|into| match list {
             Ok(mut list) => {
                 let last = list.events.last().and_then(|e| clock::parse(&e.time));
-                let more = rest.pages > 1 && last.is_none_or(|at| at >= rest.since);
+                let more = last.is_none_or(|at| at >= since);
                 let next = list.next_cursor.take().filter(|_| more);
-                list.events.retain(|e| (rest.wanted)(e));
+                list.events.retain(|e| wanted(e));
                 into.failure = None;
                 merge(into.value.get_or_insert_with(none), list);
                 next
@@ -67,13 +53,11 @@ fn read(mut rest: Reading) {
                 None
             }
         });
-        if let Some(next) = next.flatten() {
-            rest.pages -= 1;
-            rest.cursor = format!("&cursor={next}");
-            read(rest);
+        match next.flatten() {
+            Some(next) => cursor = format!("&cursor={next}"),
+            None => return,
         }
-    };
-    api::ask(path, Box::new(then));
+    }
 }
 
 fn none() -> EventList {
@@ -87,8 +71,6 @@ fn none() -> EventList {
 /// Answers may come in any order, and overlap.
 fn merge(all: &mut EventList, more: EventList) {
     all.events.extend(more.events);
-    order::sort_by(&mut all.events, |a, b| {
-        (b.index, b.position).cmp(&(a.index, a.position))
-    });
+    all.events.sort_by_key(|e| Reverse((e.index, e.position)));
     all.events.dedup_by_key(|e| (e.index, e.position));
 }

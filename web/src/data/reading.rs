@@ -1,12 +1,9 @@
 //! How the store's signals are filled by requests.
-//!
-//! One future asks for all of them (`api::ask`): what is compiled for each only takes the answer.
 
 use std::time::Duration;
 
 use krakend_api::{
-    EventList, FleetList, GroupStatus, License, ManagerList, Node, NodeList, Statistics,
-    VersionList,
+    EventList, FleetList, GroupStatus, License, ManagerList, NodeList, Statistics, VersionList,
 };
 use serde::de::DeserializeOwned;
 
@@ -16,7 +13,8 @@ use super::store::Store;
 use super::{browser, choices};
 use crate::pure::series::Now;
 use crate::pure::{clock, event, route};
-use crate::view::prelude::*;
+use leptos::prelude::*;
+use leptos::task::spawn_local;
 
 /// Pages of a thousand nodes that are read.
 const MAX_NODE_PAGES: usize = 20;
@@ -24,56 +22,52 @@ const MAX_NODE_PAGES: usize = 20;
 const RETRY: Duration = Duration::from_secs(2);
 
 impl Store {
-    /// Asks for `path`; `take` gets what came, unless it could not be read: that `into` is told.
+    /// Reads an address. Nothing where another fleet is shown when the answer comes: all is read again for that one.
+    async fn get<T: DeserializeOwned>(self, path: &str) -> Option<Result<T, Failure>> {
+        let fleet = self.fleet_name.get_untracked();
+        let answer = api::get(path).await;
+        (self.fleet_name.get_untracked() == fleet).then_some(answer)
+    }
+
+    /// Reads an address; `take` gets what came, unless it could not be read: that `into` is told.
     fn fetch<T, W>(self, into: RwSignal<Remote<T>>, path: String, take: impl FnOnce(W) + 'static)
     where
         T: Send + Sync + 'static,
-        W: DeserializeOwned,
+        W: DeserializeOwned + 'static,
     {
-        let then = move |answer: Result<String, Failure>| match answer.and_then(|t| api::parse(&t))
-        {
-            Ok(value) => take(value),
-            Err(failure) => self.failed(into, &failure),
-        };
-        self.ask(path, Box::new(then));
-    }
-
-    /// Another fleet may be shown when the answer comes. All is read again then.
-    fn ask(self, path: String, then: Box<dyn FnOnce(Result<String, Failure>)>) {
-        let fleet = self.fleet_name.get_untracked();
-        let then = move |answer| {
-            if self.fleet_name.get_untracked() == fleet {
-                then(answer);
+        spawn_local(async move {
+            match self.get(&path).await {
+                Some(Ok(value)) => take(value),
+                Some(Err(failure)) => self.failed(into, &failure),
+                None => {}
             }
-        };
-        api::ask(path, Box::new(then));
+        });
     }
 
     /// All nodes of the fleet, page by page.
     pub(super) fn read_nodes(self) {
-        self.read_nodes_from(
-            self.fleet_name.get_untracked(),
-            Vec::new(),
-            String::new(),
-            0,
-        );
-    }
-
-    fn read_nodes_from(self, fleet: String, mut all: Vec<Node>, cursor: String, pages: usize) {
-        let pairs = [
-            ("fleet", fleet.as_str()),
-            ("consistency", "stale"),
-            ("cursor", &cursor),
-        ];
-        let path = route::address("/v1/nodes", &pairs);
-        self.fetch(self.nodes, path, move |list: NodeList| {
-            all.extend(list.nodes);
-            match list.next_cursor {
-                Some(next) if pages + 1 < MAX_NODE_PAGES => {
-                    self.read_nodes_from(fleet, all, next, pages + 1);
+        spawn_local(async move {
+            let fleet = self.fleet_name.get_untracked();
+            let (mut all, mut cursor) = (Vec::new(), String::new());
+            for _ in 0..MAX_NODE_PAGES {
+                let pairs = [
+                    ("fleet", fleet.as_str()),
+                    ("consistency", "stale"),
+                    ("cursor", &cursor),
+                ];
+                let path = route::address("/v1/nodes", &pairs);
+                let list = match self.get::<NodeList>(&path).await {
+                    Some(Ok(list)) => list,
+                    Some(Err(failure)) => return self.failed(self.nodes, &failure),
+                    None => return,
+                };
+                all.extend(list.nodes);
+                match list.next_cursor {
+                    Some(next) => cursor = next,
+                    None => break,
                 }
-                _ => self.take_nodes(all),
             }
+            self.take_nodes(all);
         });
     }
 
@@ -164,17 +158,6 @@ impl Store {
         self.fetch(self.license, path, move |license: License| {
             self.license.set(Remote::of(license));
         });
-    }
-
-    /// What came for a cell of a page.
-    pub(super) fn take<T>(self, into: RwSignal<Remote<T>>, answer: Result<String, Failure>)
-    where
-        T: DeserializeOwned + Send + Sync + 'static,
-    {
-        match answer.and_then(|text| api::parse(&text)) {
-            Ok(value) => into.set(Remote::of(value)),
-            Err(failure) => self.failed(into, &failure),
-        }
     }
 
     /// Old data stays; only the cell says that it could not be read again.

@@ -1,19 +1,11 @@
 //! What only one page reads.
 
-use std::sync::Arc;
-
+use leptos::prelude::*;
+use leptos::task::spawn_local;
 use serde::de::DeserializeOwned;
 
 use super::api::{self, Failure};
 use super::store::{Remote, Store};
-use crate::view::prelude::*;
-
-/// What a page learns of its resource.
-enum News {
-    /// Another one is asked for.
-    Changed,
-    Answer(Result<String, Failure>),
-}
 
 /// Reads an address now, with every change of it, and with every beat of the store. An empty address reads nothing.
 ///
@@ -25,42 +17,57 @@ pub fn live<T>(
 where
     T: DeserializeOwned + Send + Sync + 'static,
 {
-    let into = RwSignal::new(Remote::<T>::default());
-    let take = move |news| match news {
-        News::Changed => into.set(Remote::default()),
-        News::Answer(answer) => store.take(into, answer),
-    };
-    follow(store, Memo::new(move |_| address()), Arc::new(take));
-    into
+    read(store, address, true)
 }
 
-/// All of it that does not depend on the type.
-fn follow(store: Store, address: Memo<String>, take: Arc<dyn Fn(News)>) {
-    let before = StoredValue::new(String::new());
-    // What the reader's role does not allow is asked for once.
-    let refused = StoredValue::new(String::new());
-    Effect::new(move |_| {
+/// The same of what never changes: it is read until it is there.
+pub fn once<T>(
+    store: Store,
+    address: impl Fn() -> String + Send + Sync + 'static,
+) -> RwSignal<Remote<T>>
+where
+    T: DeserializeOwned + Send + Sync + 'static,
+{
+    read(store, address, false)
+}
+
+fn read<T>(
+    store: Store,
+    address: impl Fn() -> String + Send + Sync + 'static,
+    again: bool,
+) -> RwSignal<Remote<T>>
+where
+    T: DeserializeOwned + Send + Sync + 'static,
+{
+    let into = RwSignal::new(Remote::<T>::default());
+    let address = Memo::new(move |_| address());
+    // What is not asked for again: it does not change, or the reader's role does not allow it.
+    let done = StoredValue::new(String::new());
+    Effect::new(move |before: Option<String>| {
         store.beat.track();
         let now = address.get();
         let path = |text: &str| text.split('?').next().unwrap_or_default().to_owned();
-        if before.with_value(|b| !b.is_empty() && path(b) != path(&now)) {
-            take(News::Changed);
+        if before.is_some_and(|before| !before.is_empty() && path(&before) != path(&now)) {
+            into.set(Remote::default());
         }
-        before.update_value(|b| b.clone_from(&now));
-        if !now.is_empty() && refused.with_value(|r| *r != now) {
-            let take = Arc::clone(&take);
-            api::ask(
-                now.clone(),
-                Box::new(move |answer| {
-                    // The page may be gone, or ask for something else by now.
-                    if address.try_get_untracked().as_ref() == Some(&now) {
-                        if answer.as_ref().is_err_and(Failure::is_refusal) {
-                            refused.update_value(|r| *r = now);
-                        }
-                        take(News::Answer(answer));
-                    }
-                }),
-            );
+        if !now.is_empty() && done.with_value(|done| *done != now) {
+            let asked = now.clone();
+            spawn_local(async move {
+                let answer = api::get::<T>(&asked).await;
+                // The page may be gone, or ask for something else by now.
+                if address.try_get_untracked().as_ref() != Some(&asked) {
+                    return;
+                }
+                if answer.as_ref().map_or_else(Failure::is_refusal, |_| !again) {
+                    done.set_value(asked);
+                }
+                match answer {
+                    Ok(value) => into.set(Remote::of(value)),
+                    Err(failure) => store.failed(into, &failure),
+                }
+            });
         }
+        now
     });
+    into
 }

@@ -1,9 +1,9 @@
 //! The signals that the page reads, and how they are filled.
 
-use crate::view::prelude::*;
 use krakend_api::{
     Event, Fleet, GroupStatus, License, Manager, Node, NodeList, Session, Statistics,
 };
+use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::time::Duration;
 
@@ -238,10 +238,7 @@ impl Store {
             let left_s = BEAT_S - count % BEAT_S;
             self.beat_ms.set(now + 1_000 * left_s as i64);
         }
-        let publishing = self.newest.with_untracked(|n| {
-            let newest = n.value.as_ref().and_then(Option::as_ref);
-            newest.is_some_and(|n| rollout::is_running(&n.rollout))
-        });
+        let publishing = untrack(|| self.is_publishing());
         if count.is_multiple_of(BEAT_S) || (publishing && count.is_multiple_of(2)) {
             self.refresh();
         }

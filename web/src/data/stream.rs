@@ -1,6 +1,7 @@
 //! The event stream. One at a time; the browser holds it, this module its handle.
 
 use krakend_api::{Event, GroupStatus, Latency, NodeList};
+use leptos::prelude::*;
 use serde::Deserialize;
 use std::cell::RefCell;
 use wasm_bindgen::JsCast;
@@ -10,7 +11,6 @@ use web_sys::{EventSource, MessageEvent};
 use super::follow;
 use super::store::{Login, Store};
 use crate::pure::event::STREAM_KINDS;
-use crate::pure::read;
 use crate::pure::route;
 use crate::pure::series::Now;
 
@@ -109,12 +109,12 @@ fn handle(store: Store, message: &MessageEvent) {
     };
     match message.type_().as_str() {
         "heartbeat" => {
-            if let Some(status) = read::from_str::<GroupStatus>(&data) {
+            if let Ok(status) = serde_json::from_str::<GroupStatus>(&data) {
                 store.take_status(status);
             }
         }
         "live" => {
-            if let Some(live) = read::from_str::<Live>(&data) {
+            if let Ok(live) = serde_json::from_str::<Live>(&data) {
                 store.take_live(
                     live.nodes,
                     Now {
@@ -127,7 +127,7 @@ fn handle(store: Store, message: &MessageEvent) {
         }
         "ticket" => follow::keep_ticket(data),
         _ => {
-            if let Some(event) = read::from_str::<Event>(&data) {
+            if let Ok(event) = serde_json::from_str::<Event>(&data) {
                 store.take_event(event);
             }
         }

@@ -8,8 +8,8 @@ use crate::pure::event::Mark;
 use crate::ui::command::Command;
 use crate::ui::frame::{Brand, ThemeButton};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use leptos::html::Input;
+use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// The page without a session.
@@ -21,10 +21,10 @@ pub fn LoginPage(store: Store) -> impl IntoView {
                 <Brand />
                 <div class="login-body">
                     <h1>"Sign in to " {browser::host()}</h1>
-                    <p class="lead">"With an access token. The browser keeps a session cookie, not the token."</p>
+                    <p class="lead">"Use an access token. This browser stores a session cookie, not the token."</p>
                     <LoginForm store />
                     <hr />
-                    <p class="hint">"No token? The first one lies on every manager, readable by root:"</p>
+                    <p class="hint">"No token? Root can read the first one on any manager:"</p>
                     <Command text="sudo cat /var/lib/krakend-cluster-manager/admin-token" />
                 </div>
                 <LoginFoot />
@@ -52,7 +52,7 @@ fn LoginForm(store: Store) -> impl IntoView {
             .map(|f| f.value().trim().to_owned())
             .unwrap_or_default();
         if token.is_empty() {
-            wrong.set(Some("Paste the token first.".to_owned()));
+            wrong.set(Some("Paste a token.".to_owned()));
             return;
         }
         busy.set(true);
@@ -89,8 +89,7 @@ fn LoginForm(store: Store) -> impl IntoView {
 fn explain(failure: &Failure) -> String {
     match failure {
         Failure::SignedOut(_) => {
-            "This token is not known here, or it was revoked. Take the whole line from the file."
-                .to_owned()
+            "Unknown or revoked token. Copy the complete line from the file.".to_owned()
         }
         other => other.text(),
     }
@@ -104,10 +103,10 @@ fn LoginFoot() -> impl IntoView {
         <footer class="login-foot" role="status">
             {move || match ready.get() {
                 None => ().into_any(),
-                Some(Err(_)) => view! { <MarkIcon mark=Mark::Reconnecting /> <span>{browser::host()} " does not answer"</span> }.into_any(),
+                Some(Err(_)) => view! { <MarkIcon mark=Mark::Reconnecting /> <span>{browser::host()} " is not responding"</span> }.into_any(),
                 Some(Ok(ready)) => {
-                    let (mark, text) = if ready { (Mark::Leader, "the group has a leader") } else { (Mark::ManagerUnreachable, "it is not ready") };
-                    view! { <MarkIcon mark=Mark::Live /> <span>{browser::host()} " answers"</span> <MarkIcon mark /> <span>{text}</span> }.into_any()
+                    let (mark, text) = if ready { (Mark::Leader, "ready") } else { (Mark::ManagerUnreachable, "not ready") };
+                    view! { <MarkIcon mark=Mark::Live /> <span>{browser::host()} " is up"</span> <MarkIcon mark /> <span>{text}</span> }.into_any()
                 }
             }}
             <span class="grow"></span>

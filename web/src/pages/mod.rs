@@ -14,7 +14,7 @@ pub mod traffic;
 
 use crate::data::store::Store;
 use crate::ui::frame::Head;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
 /// An address that names nothing.
 #[component]
@@ -22,7 +22,7 @@ pub fn NotFound(store: Store) -> impl IntoView {
     view! {
         <Head store title="Not found" />
         <div class="cell">
-            <p class="text">"There is no such page. " <a href="/">"Overview"</a></p>
+            <p class="text">"This page does not exist. " <a href="/">"Go to the overview"</a></p>
         </div>
     }
 }

@@ -5,8 +5,8 @@ use super::nodes::row::{none, with_unit};
 use crate::pure::series::OBJECTIVE;
 use crate::pure::{backend, event, format, route};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::BackendTotals;
+use leptos::prelude::*;
 
 /// The name of a row, which opens the traffic of what it names: `parts` are put into a query of the traffic page.
 pub fn row_link(query: &[(String, String)], parts: &[(&str, &str)], name: AnyView) -> AnyView {
@@ -28,7 +28,7 @@ pub fn backends_table(
     figures: &dyn Fn(&BackendTotals) -> Vec<AnyView>,
 ) -> AnyView {
     if backends.is_empty() {
-        return view! { <p class="calm">"No call to a backend in this range."</p> }.into_any();
+        return view! { <p class="calm">"No backend calls in this range."</p> }.into_any();
     }
     let names = backend::names(backends);
     let strips: Vec<Option<AnyView>> = backends.iter().map(strip).collect();

@@ -38,6 +38,7 @@ pub struct Facts<'a> {
 #[must_use]
 pub fn items(facts: &Facts<'_>) -> Vec<Item> {
     let mut out = Vec::new();
+    no_leader(facts, &mut out);
     alarms(facts, true, &mut out);
     managers(facts, &mut out);
     nodes(facts, &mut out);
@@ -90,7 +91,8 @@ fn place(kind: &str) -> &'static str {
     }
 }
 
-fn managers(facts: &Facts<'_>, out: &mut Vec<Item>) {
+/// Without one nothing else can be mended.
+fn no_leader(facts: &Facts<'_>, out: &mut Vec<Item>) {
     if let Some(status) = facts.status
         && status.leader_id.is_none()
     {
@@ -105,6 +107,9 @@ fn managers(facts: &Facts<'_>, out: &mut Vec<Item>) {
             href: "/managers".to_owned(),
         });
     }
+}
+
+fn managers(facts: &Facts<'_>, out: &mut Vec<Item>) {
     for manager in facts
         .managers
         .iter()
@@ -183,12 +188,12 @@ fn licence(facts: &Facts<'_>, license: &License, out: &mut Vec<Item>) {
             },
         ),
         LicenseState::Grace => (
-            "Licence over, in grace",
+            "Licence expired, grace period",
             format!("until {}", day(&license.grace_ends_at)),
         ),
         // Free without a subscriber is a choice, not trouble.
         LicenseState::Free if license.subscriber.is_none() => ("", String::new()),
-        LicenseState::Free => ("Licence over", "the free limits hold".to_owned()),
+        LicenseState::Free => ("Licence expired", "the free limit applies".to_owned()),
     };
     if !title.is_empty() {
         out.push(Item {
@@ -278,6 +283,21 @@ mod tests {
         let list = of(&alarmed, &[node("a")], &license(LicenseState::Valid));
         assert_eq!(list[0].title, "Clock skew");
         assert_eq!(list[0].href, "/managers");
+    }
+
+    #[test]
+    fn a_lost_leader_comes_before_every_alarm() {
+        let mut lost = status();
+        lost.leader_id = None;
+        lost.alarms.push(Alarm {
+            kind: "requests-failing".to_owned(),
+            message: String::new(),
+            since: String::new(),
+            fleet: None,
+        });
+        let list = of(&lost, &[], &license(LicenseState::Valid));
+        let told: Vec<_> = list.iter().map(|it| it.title.as_str()).collect();
+        assert_eq!(told, ["No leader", "Requests failing"]);
     }
 
     #[test]

@@ -7,7 +7,6 @@ use lines::{draw_series, spread_labels};
 pub use spark::{falls_silent, sparkline};
 
 use super::clock::Zone;
-use super::host::fixed;
 use super::room;
 use super::scale::{
     Axis, byte_label, byte_ticks, linear_ticks, log_ticks, tick_label, time_label, time_ticks,
@@ -251,7 +250,7 @@ impl Chart {
             .map(|s| s.from)
             .filter(|at| (self.from..=self.to).contains(at))
             .collect();
-        super::order::sort_by(&mut times, i64::cmp);
+        times.sort_unstable();
         times.dedup();
         times
     }
@@ -290,7 +289,7 @@ impl Chart {
     fn marks(&self, x: &Axis) -> Vec<(f64, Moment, Marked)> {
         let inside = |m: &&Moment| (self.from..=self.to).contains(&m.at);
         let mut moments: Vec<&Moment> = self.moments.iter().filter(inside).collect();
-        super::order::sort_by(&mut moments, |a, b| a.at.cmp(&b.at));
+        moments.sort_by_key(|moment| moment.at);
         let pixels: Vec<f64> = moments.iter().map(|m| x.at(m.at as f64)).collect();
         let kept = room::newest_apart(&pixels, MARK);
         let mut out = Vec::with_capacity(moments.len());
@@ -408,9 +407,9 @@ pub fn polyline(points: &[(f64, f64)]) -> String {
     for (at, (x, y)) in points.iter().enumerate() {
         let letter = if at == 0 { 'M' } else { 'L' };
         out.push(letter);
-        out.push_str(&fixed(*x, 1));
+        out.push_str(&format!("{x:.1}"));
         out.push(' ');
-        out.push_str(&fixed(*y, 1));
+        out.push_str(&format!("{y:.1}"));
     }
     out
 }

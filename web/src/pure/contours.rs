@@ -1,7 +1,5 @@
 //! The contour lines behind login and empty pages: rings of a hill that is not quite round.
 
-use super::host::{cos, fixed, sin};
-
 /// Harmonics of the outline: frequency, phase, strength near the middle, strength outside.
 const WAVES: [(f64, f64, f64, f64); 5] = [
     (2.0, 0.9, 0.04, 0.10),
@@ -24,11 +22,11 @@ pub fn ring(step: usize, spacing: f64) -> String {
                 .iter()
                 .fold(1.0, |sum, (frequency, phase, near, far)| {
                     let strength = near + (far - near) * outside;
-                    sum + strength * sin(frequency * angle + phase + outside * 0.35)
+                    sum + strength * (frequency * angle + phase + outside * 0.35).sin()
                 });
             (
-                radius * shape * 1.06 * cos(angle),
-                radius * shape * sin(angle),
+                radius * shape * 1.06 * angle.cos(),
+                radius * shape * angle.sin(),
             )
         })
         .collect();
@@ -43,7 +41,7 @@ fn smooth(points: &[(f64, f64)]) -> String {
     let write = |out: &mut String, letter: char, numbers: &[f64]| {
         for (n, number) in numbers.iter().enumerate() {
             out.push(if n == 0 { letter } else { ' ' });
-            out.push_str(&fixed(*number, 1));
+            out.push_str(&format!("{number:.1}"));
         }
     };
     write(&mut out, 'M', &[points[0].0, points[0].1]);

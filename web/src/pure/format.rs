@@ -1,7 +1,5 @@
 //! How values are written. One form for each kind of value, everywhere on the screen.
 
-use super::host::fixed;
-
 /// What stands where a value is missing. Never a zero.
 pub const NO_DATA: &str = "no data";
 
@@ -37,7 +35,7 @@ pub fn rate(per_s: f64) -> String {
     } else if per_s < 0.1 {
         "< 0.1".to_owned()
     } else if per_s < 9.95 {
-        trim_zero(&fixed(per_s, 1))
+        trim_zero(&format!("{per_s:.1}"))
     } else {
         integer(per_s.round() as u64)
     }
@@ -72,9 +70,9 @@ pub fn percent(ratio: f64) -> String {
     } else if percent < 0.01 {
         "< 0.01".to_owned()
     } else if percent < 9.995 {
-        fixed(percent, 2)
+        format!("{percent:.2}")
     } else {
-        trim_zero(&fixed(percent, 1))
+        trim_zero(&format!("{percent:.1}"))
     }
 }
 
@@ -86,18 +84,18 @@ pub fn latency(ms: f64) -> (String, &'static str) {
     }
     let ms = ms.max(0.0);
     if ms >= 10_000.0 {
-        (fixed(ms / 1000.0, 1), "s")
+        (format!("{:.1}", ms / 1000.0), "s")
     } else if ms < 1.0 {
         (
             if ms == 0.0 {
                 "0".to_owned()
             } else {
-                fixed(ms, 1)
+                format!("{ms:.1}")
             },
             "ms",
         )
     } else if ms < 9.95 {
-        (trim_zero(&fixed(ms, 1)), "ms")
+        (trim_zero(&format!("{ms:.1}")), "ms")
     } else {
         (integer(ms.round() as u64), "ms")
     }
@@ -158,7 +156,7 @@ pub fn took(ms: u64) -> String {
     if ms < 1000 {
         format!("{ms} ms")
     } else if ms < 60_000 {
-        format!("{} s", fixed(ms as f64 / 1000.0, 1))
+        format!("{:.1} s", ms as f64 / 1000.0)
     } else {
         duration(i64::try_from(ms).unwrap_or(i64::MAX))
     }
@@ -174,7 +172,7 @@ pub fn bytes(value: u64) -> String {
     } else if value < 1024 * MIB {
         format!("{} MiB", value / MIB)
     } else {
-        format!("{} GiB", fixed(value as f64 / (1024 * MIB) as f64, 1))
+        format!("{:.1} GiB", value as f64 / (1024 * MIB) as f64)
     }
 }
 
@@ -201,7 +199,7 @@ pub fn byte_parts(value: f64) -> (String, &'static str) {
         v => (v / MIB / 1024.0, "GiB"),
     };
     let digits = if value < 99.95 {
-        fixed(value, 1)
+        format!("{value:.1}")
     } else {
         integer(value.round() as u64)
     };
@@ -224,26 +222,26 @@ pub fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
-/// A small count as a word that can open a sentence.
+/// `1 request`, `1,200 requests`, `no requests`.
 #[must_use]
-pub fn count_word(n: u32) -> String {
-    const WORDS: [&str; 13] = [
-        "No", "One", "Two", "Three", "Four", "Five", "Six", "Seven", "Eight", "Nine", "Ten",
-        "Eleven", "Twelve",
-    ];
-    WORDS
-        .get(n as usize)
-        .map_or_else(|| integer(u64::from(n)), |w| (*w).to_owned())
+pub fn count(n: u64, noun: &str) -> String {
+    match n {
+        0 => format!("no {noun}s"),
+        1 => format!("1 {noun}"),
+        n => format!("{} {noun}s", integer(n)),
+    }
 }
 
-/// `1 node`, `12 nodes`, `no nodes`.
+/// `12 nodes`.
 #[must_use]
 pub fn nodes(n: u32) -> String {
-    match n {
-        0 => "no nodes".to_owned(),
-        1 => "1 node".to_owned(),
-        n => format!("{} nodes", integer(u64::from(n))),
-    }
+    count(n.into(), "node")
+}
+
+/// `3 managers`.
+#[must_use]
+pub fn managers(n: u32) -> String {
+    count(n.into(), "manager")
 }
 
 fn trim_zero(text: &str) -> String {
@@ -255,9 +253,9 @@ fn trim_zero(text: &str) -> String {
 pub fn plain(value: f64) -> String {
     match value.abs() {
         v if v >= 100.0 => integer(value.round().max(0.0) as u64),
-        v if v >= 10.0 => fixed(value, 1),
-        v if v >= 1.0 || v == 0.0 => fixed(value, 2),
-        _ => fixed(value, 3),
+        v if v >= 10.0 => format!("{value:.1}"),
+        v if v >= 1.0 || v == 0.0 => format!("{value:.2}"),
+        _ => format!("{value:.3}"),
     }
 }
 
@@ -349,10 +347,9 @@ mod tests {
     }
 
     #[test]
-    fn counts_open_sentences_as_words() {
-        assert_eq!(count_word(1), "One");
-        assert_eq!(count_word(12), "Twelve");
-        assert_eq!(count_word(40), "40");
+    fn numbers_have_their_nouns() {
+        assert_eq!(count(1, "request"), "1 request");
+        assert_eq!(count(1_200, "request"), "1,200 requests");
         assert_eq!(nodes(0), "no nodes");
         assert_eq!(short_id("3f20a44d-3d93"), "3f20a44d");
     }

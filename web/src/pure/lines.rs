@@ -2,8 +2,6 @@
 
 use krakend_api::Finding;
 
-use super::{json, order};
-
 /// Line and column, both from 1, of a place that the browser counts in UTF-16 units.
 #[must_use]
 pub fn caret(text: &str, units: usize) -> (usize, usize) {
@@ -61,9 +59,7 @@ pub fn marked(findings: &[Finding], lines: &[Option<usize>]) -> Vec<(usize, usiz
         .collect();
     // Errors come before warnings in the alphabet, too.
     let severity = |at: usize| findings.get(at).map(|f| &f.severity);
-    order::sort_by(&mut out, |a, b| {
-        (a.0, severity(a.1)).cmp(&(b.0, severity(b.1)))
-    });
+    out.sort_by_key(|(line, at)| (*line, severity(*at)));
     out.dedup_by_key(|(line, _)| *line);
     out
 }
@@ -78,12 +74,21 @@ pub fn around<'a>(text: &'a str, finding: &Finding) -> [&'a str; 3] {
         .unwrap_or_default();
     let column = line.char_indices().nth(place(finding.column));
     let (before, rest) = line.split_at(column.map_or(line.len(), |(at, _)| at));
-    let length = match json::string_end(rest.as_bytes(), 0) {
-        Some(end) if rest.starts_with('"') => end + 1,
-        _ => rest.trim_end_matches(',').len(),
-    };
+    let length = quoted(rest).unwrap_or_else(|| rest.trim_end_matches(',').len());
     let (thing, after) = rest.split_at(length);
     [before, thing, after]
+}
+
+/// Length of the JSON string that a text begins with, its quotes included.
+fn quoted(text: &str) -> Option<usize> {
+    let inside = text.strip_prefix('"')?;
+    let mut escaped = false;
+    let end = inside.find(|c| {
+        let ends = c == '"' && !escaped;
+        escaped = c == '\\' && !escaped;
+        ends
+    })?;
+    Some(end + 2)
 }
 
 #[cfg(test)]

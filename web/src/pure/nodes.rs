@@ -6,7 +6,7 @@ use krakend_api::{Manager, Node, NodeState};
 
 use super::clock;
 pub use super::columns::Column;
-use super::host::lower;
+use super::held::Held;
 use super::rollout::{self, Step};
 
 /// Columns to sort by, the first one first; true descends.
@@ -79,7 +79,7 @@ impl Filter {
         let id = format!("krakend_{}", node.id);
         [&id, &node.name, &node.gateway_address, &node.gossip_address]
             .into_iter()
-            .any(|field| lower(field).contains(&self.text))
+            .any(|field| field.to_lowercase().contains(&self.text))
     }
 
     fn takes_configuration(&self, node: &Node) -> bool {
@@ -94,13 +94,26 @@ impl Filter {
     }
 }
 
+/// Ids of the rows, with what their order follows from: filter and order, and how much each node wants an operator.
+pub type Rows = Held<String, (Filter, Order), Vec<(String, u8)>>;
+
+/// The rows to show after `before`. They stay where they are while only figures change, or somebody is `busy` with them.
+#[must_use]
+pub fn held(before: Option<&Rows>, nodes: &[Node], asked: (Filter, Order), busy: bool) -> Rows {
+    let sorted = rows(nodes, &asked.0, &asked.1);
+    let sorted = sorted.into_iter().map(|at| nodes[at].id.clone()).collect();
+    let mut states: Vec<_> = nodes.iter().map(|n| (n.id.clone(), trouble(n))).collect();
+    states.sort_unstable();
+    Held::next(before, sorted, asked, states, busy)
+}
+
 /// Positions of the rows to show, in order.
 #[must_use]
 pub fn rows(nodes: &[Node], filter: &Filter, order: &Order) -> Vec<usize> {
     let mut out: Vec<usize> = (0..nodes.len())
         .filter(|at| filter.takes(&nodes[*at]))
         .collect();
-    super::order::sort_by(&mut out, |a, b| {
+    out.sort_by(|a, b| {
         let (a, b) = (&nodes[*a], &nodes[*b]);
         order
             .iter()
@@ -203,8 +216,6 @@ pub struct Sums {
     pub memory_bytes: Option<u64>,
     /// Milliseconds of the shortest lease.
     pub lease_left_ms: Option<i64>,
-    pub applied: usize,
-    pub desired: Option<u64>,
 }
 
 /// Adds up what can be added; the percentiles of the fleet come from merged sketches, not from here.
@@ -230,11 +241,6 @@ pub fn sums(nodes: &[Node], now_ms: i64) -> Sums {
         cpu_percent: (!cpu.is_empty()).then(|| cpu.iter().sum::<f64>() / cpu.len() as f64),
         memory_bytes: (!memory.is_empty()).then(|| memory.iter().sum()),
         lease_left_ms: shortest_lease(nodes, now_ms),
-        applied: living
-            .iter()
-            .filter(|n| rollout::step(n) == Step::Applied)
-            .count(),
-        desired: living.iter().filter_map(|n| n.desired_version).max(),
     }
 }
 
@@ -276,6 +282,22 @@ mod tests {
         nodes[3].state = NodeState::Removed;
         let shown = names(&nodes, &Filter::default(), &default_order());
         assert_eq!(shown, ["silent", "slow", "quick", "gone"]);
+    }
+
+    #[test]
+    fn healthy_nodes_do_not_change_places_and_one_in_trouble_does() {
+        let mut nodes = vec![node("a"), node("b")];
+        let asked = || (Filter::default(), default_order());
+        let first = held(None, &nodes, asked(), false);
+        assert_eq!(first.rows, ["a-id", "b-id"]);
+        nodes[1].latency_p99_ms = Some(900.0);
+        let slower = held(Some(&first), &nodes, asked(), false);
+        assert_eq!(slower.rows, first.rows);
+        nodes[1].state = NodeState::Unreachable;
+        let busy = held(Some(&slower), &nodes, asked(), true);
+        assert_eq!(busy.rows, first.rows);
+        let later = held(Some(&busy), &nodes, asked(), false);
+        assert_eq!(later.rows, ["b-id", "a-id"]);
     }
 
     #[test]
@@ -330,7 +352,7 @@ mod tests {
         nodes[1].requests_per_s = None;
         nodes[2].state = NodeState::Removed;
         let sums = sums(&nodes, 0);
-        assert_eq!((sums.total, sums.reporting, sums.applied), (2, 1, 2));
+        assert_eq!((sums.total, sums.reporting), (2, 1));
         assert_eq!(sums.requests_per_s, Some(10.0));
         assert_eq!(sums.error_ratio, Some(0.2));
     }

@@ -52,6 +52,37 @@ pub fn version_text(node: &Node) -> String {
     }
 }
 
+/// The nodes that a publication goes to, as the managers count them.
+pub fn concerned(nodes: &[Node]) -> impl Iterator<Item = &Node> {
+    let there = |n: &&Node| matches!(n.state, NodeState::Active | NodeState::Unreachable);
+    nodes.iter().filter(there)
+}
+
+/// How many run a version, and of how many.
+#[must_use]
+pub fn on(nodes: &[Node], version: u64) -> (u32, u32) {
+    let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+    let running = concerned(nodes).filter(|n| n.applied_version == Some(version));
+    (count(running.count()), count(concerned(nodes).count()))
+}
+
+/// How far the nodes are with the newest version by now. `told` is what a manager said of it, which may be seconds old.
+#[must_use]
+pub fn progress(nodes: &[Node], version: u64, told: &RolloutProgress) -> RolloutProgress {
+    let (applied, total) = on(nodes, version);
+    let refused = concerned(nodes)
+        .filter(|n| n.desired_version == Some(version) && step(n) == Step::Refused)
+        .count();
+    let refused = u32::try_from(refused).unwrap_or(u32::MAX);
+    RolloutProgress {
+        applied,
+        refused,
+        pending: total.saturating_sub(applied + refused),
+        total,
+        took_ms: told.took_ms.filter(|_| applied == total),
+    }
+}
+
 /// True while some node that could apply the version has not.
 #[must_use]
 pub fn is_running(progress: &RolloutProgress) -> bool {
@@ -96,10 +127,8 @@ pub fn sides(nodes: &[Node], version: u64) -> Option<[(f64, f64); 2]> {
 }
 
 /// Nodes with trouble first, then by name.
-pub fn sort_trouble_first(nodes: &mut Vec<Node>) {
-    super::order::sort_by(nodes, |a, b| {
-        rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name))
-    });
+pub fn sort_trouble_first(nodes: &mut [Node]) {
+    nodes.sort_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name)));
 }
 
 fn rank(node: &Node) -> u8 {
@@ -199,6 +228,22 @@ pub(crate) mod tests {
         sort_trouble_first(&mut nodes);
         let names: Vec<_> = nodes.iter().map(|n| n.name.as_str()).collect();
         assert_eq!(names, ["y", "z", "a", "b"]);
+    }
+
+    #[test]
+    fn nodes_that_are_down_or_removed_are_in_no_count_of_a_version() {
+        let mut nodes = vec![node("a"), node("b"), node("c"), node("d")];
+        nodes[0].state = NodeState::Down;
+        nodes[1].state = NodeState::Removed;
+        nodes[2].state = NodeState::Unreachable;
+        assert_eq!(on(&nodes, 1), (2, 2));
+        nodes[3].desired_version = Some(2);
+        nodes[3].refusal = Some("port in use".to_owned());
+        let now = progress(&nodes, 2, &RolloutProgress::default());
+        assert_eq!(
+            (now.applied, now.refused, now.pending, now.total),
+            (0, 1, 1, 2)
+        );
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! Axes: which values get a grid line, and where they lie.
 
 use super::clock::Zone;
-use super::host::{decade, fixed, ln, ten_to};
 
 /// Ticks from zero to the first round value at or above `max`, three to five of them.
 #[must_use]
@@ -13,7 +12,7 @@ pub fn linear_ticks(max: f64) -> Vec<f64> {
         3.0
     };
     let raw = max / 3.0;
-    let magnitude = decade(raw).0;
+    let magnitude = 10f64.powi(decade(raw));
     let step = [1.0, 2.0, 2.5, 4.0, 5.0, 10.0]
         .into_iter()
         .map(|factor| factor * magnitude)
@@ -21,6 +20,12 @@ pub fn linear_ticks(max: f64) -> Vec<f64> {
         .unwrap_or(10.0 * magnitude);
     let count = (max / step - 1e-9).ceil().max(1.0) as usize;
     (0..=count).map(|i| i as f64 * step).collect()
+}
+
+/// The exponent of the largest power of ten that is not above `value`.
+fn decade(value: f64) -> i32 {
+    // A thousand has a logarithm a little below 3.
+    (value.log10() + 1e-9).floor() as i32
 }
 
 const MIB: f64 = 1024.0 * 1024.0;
@@ -55,13 +60,13 @@ fn byte_unit(value: f64) -> (f64, &'static str) {
 /// Powers of ten from below `min` to the last one under `max`, at least two; where there are no more, with their threefolds.
 #[must_use]
 pub fn log_ticks(min: f64, max: f64) -> Vec<f64> {
-    let low = decade(min.max(0.1)).1;
-    let high = decade(max.max(0.1)).1.max(low + 1);
-    let powers = (low..=high).map(ten_to);
+    let low = decade(min.max(0.1));
+    let high = decade(max.max(0.1)).max(low + 1);
+    let powers = (low..=high).map(|exponent| 10f64.powi(exponent));
     if high > low + 1 {
         return powers.collect();
     }
-    let most = max.max(ten_to(high));
+    let most = max.max(10f64.powi(high));
     let all = powers.flat_map(|power| [power, 3.0 * power]);
     all.filter(|tick| *tick <= most).collect()
 }
@@ -75,15 +80,15 @@ pub fn tick_label(value: f64, shorten: bool) -> String {
     if shorten && value >= 1000.0 {
         let thousands = value / 1000.0;
         return if (thousands - thousands.round()).abs() < 0.05 {
-            format!("{}k", fixed(thousands, 0))
+            format!("{thousands:.0}k")
         } else {
-            format!("{}k", fixed(thousands, 1))
+            format!("{thousands:.1}k")
         };
     }
     if value >= 1.0 && (value - value.round()).abs() < 1e-6 {
         return super::format::integer(value.round() as u64);
     }
-    let text = fixed(value, 3);
+    let text = format!("{value:.3}");
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
@@ -144,7 +149,7 @@ impl Axis {
         // Not `clamp`: its panic writes floats, which is 8 kB of std.
         let value = value.max(self.min).min(self.max);
         let share = if self.logarithmic {
-            ln(value / self.min) / ln(self.max / self.min)
+            (value / self.min).ln() / (self.max / self.min).ln()
         } else {
             (value - self.min) / (self.max - self.min)
         };

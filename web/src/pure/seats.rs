@@ -6,7 +6,6 @@ use krakend_api::{Event, EventKind};
 
 use super::chart::Sample;
 use super::clock::{self, Zone};
-use super::order;
 
 /// The most seats that were taken on each day of `range`, oldest first; days before the first event are not known.
 ///
@@ -19,9 +18,7 @@ pub fn daily(events: &[Event], taken: u32, range: (i64, i64), zone: Zone) -> Vec
         .iter()
         .filter_map(|e| Some((clock::parse(&e.time)?, e)))
         .collect();
-    order::sort_by(&mut told, |a, b| {
-        (a.0, a.1.index, a.1.position).cmp(&(b.0, b.1.index, b.1.position))
-    });
+    told.sort_by_key(|(at, event)| (*at, event.index, event.position));
     let Some(first) = told.first().map(|t| t.0.max(from)) else {
         return Vec::new();
     };

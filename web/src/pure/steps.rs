@@ -45,7 +45,7 @@ pub fn of_version(lines: &[NodeLogLine], version: u64, gateway: GatewayKind) -> 
     ];
     if gateway == GatewayKind::Krakend {
         wanted.push((
-            "New gateway healthy, requests go to it",
+            "New gateway healthy, taking requests",
             "a gateway took over".to_owned(),
         ));
     }

@@ -10,21 +10,21 @@ pub fn limit(text: &str) -> Result<Option<u32>, &'static str> {
     match text.trim() {
         "" => Ok(None),
         text => match text.parse() {
-            Ok(0) | Err(_) => Err("A limit is a whole number of at least 1, or left empty."),
+            Ok(0) | Err(_) => Err("A limit is a whole number from 1, or empty."),
             Ok(limit) => Ok(Some(limit)),
         },
     }
 }
 
-/// `10 req/s, 2 at once`; `None` without limits.
+/// `10 req/s, 2 concurrent`; `None` without limits.
 #[must_use]
 pub fn limits(requests_per_s: Option<u32>, concurrent: Option<u32>) -> Option<String> {
     let number = |limit: u32| format::integer(u64::from(limit));
     match (requests_per_s.map(number), concurrent.map(number)) {
         (None, None) => None,
         (Some(rate), None) => Some(format!("{rate} req/s")),
-        (None, Some(many)) => Some(format!("{many} at once")),
-        (Some(rate), Some(many)) => Some(format!("{rate} req/s, {many} at once")),
+        (None, Some(many)) => Some(format!("{many} concurrent")),
+        (Some(rate), Some(many)) => Some(format!("{rate} req/s, {many} concurrent")),
     }
 }
 
@@ -38,9 +38,27 @@ pub fn fleets(names: &[String]) -> String {
     }
 }
 
+/// Whether a licence has all its parts: a compact JWS has three.
+#[must_use]
+pub fn is_complete(licence: &str) -> bool {
+    let encoded = |part: &str| {
+        let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        !part.is_empty() && part.bytes().all(is_base64url)
+    };
+    licence.split('.').count() == 3 && licence.split('.').all(encoded)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_licence_that_was_cut_is_noticed() {
+        assert!(is_complete("eyJh.eyJz_dWI-.c2ln"));
+        for cut in ["", "eyJh.eyJz", "eyJh.eyJz.", "eyJh eyJz.a.b", "a.b.c.d"] {
+            assert!(!is_complete(cut), "{cut}");
+        }
+    }
 
     #[test]
     fn a_limit_is_a_whole_number_or_none_and_never_silently_dropped() {
@@ -55,10 +73,10 @@ mod tests {
     fn what_a_token_is_bound_to_is_told_in_few_words() {
         assert_eq!(limits(None, None), None);
         assert_eq!(limits(Some(1_500), None).as_deref(), Some("1,500 req/s"));
-        assert_eq!(limits(None, Some(2)).as_deref(), Some("2 at once"));
+        assert_eq!(limits(None, Some(2)).as_deref(), Some("2 concurrent"));
         assert_eq!(
             limits(Some(10), Some(2)).as_deref(),
-            Some("10 req/s, 2 at once")
+            Some("10 req/s, 2 concurrent")
         );
         let names = ["edge", "default", "lab"].map(str::to_owned);
         assert_eq!(fleets(&[]), "all");

@@ -1,9 +1,10 @@
 //! Events and the audit trail as one list.
 
+use std::cmp::Reverse;
+
 use krakend_api::{AuditRecord, AuditVerification, Event, EventKind};
 
 use super::event::{self, Mark};
-use super::host::lower;
 use super::{clock, timeline};
 
 /// Before an election is told there may be writes of the new leader.
@@ -26,7 +27,7 @@ pub struct Row {
     pub at_ms: i64,
     pub mark: Mark,
     pub text: String,
-    /// `node`, `configuration`, `group`, `licence`, `audit`.
+    /// One of [`KINDS`].
     pub kind: &'static str,
     pub by: String,
     pub event: Option<Event>,
@@ -34,14 +35,7 @@ pub struct Row {
 }
 
 /// Kinds of rows, for the filter.
-pub const KINDS: [&str; 6] = [
-    "node",
-    "configuration",
-    "group",
-    "licence",
-    "token",
-    "audit",
-];
+pub const KINDS: [&str; 5] = ["node", "configuration", "group", "licence", "token"];
 
 /// What the reader wants to see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,9 +70,7 @@ pub fn rows(events: &[Event], records: &[AuditRecord], filter: &Filter) -> Vec<R
         out.extend(more);
     }
     out.retain(|row| takes(row, filter));
-    super::order::sort_by(&mut out, |a, b| {
-        (b.index, b.position).cmp(&(a.index, a.position))
-    });
+    out.sort_by_key(|row| Reverse((row.index, row.position)));
     out
 }
 
@@ -97,7 +89,8 @@ fn takes(row: &Row, filter: &Filter) -> bool {
             format!("{} {} {texts}", r.action, r.request)
         });
         let all = format!("{} {} {}", row.text, row.by, record.unwrap_or_default());
-        lower(&all).contains(&filter.text) || row.index.to_string() == filter.text.replace(',', "")
+        all.to_lowercase().contains(&filter.text)
+            || row.index.to_string() == filter.text.replace(',', "")
     };
     filter
         .kind
@@ -115,11 +108,7 @@ fn of_event(event: &Event, record: Option<&AuditRecord>) -> Row {
         at_ms: clock::parse(&event.time).unwrap_or_default(),
         mark: event::mark(event.kind),
         text: event.message.clone(),
-        kind: if record.is_some() {
-            "audit"
-        } else {
-            kind(event.kind)
-        },
+        kind: kind(event.kind),
         by: record.map(|r| r.actor.name.clone()).unwrap_or_default(),
         event: Some(event.clone()),
         record: record.cloned(),
@@ -137,7 +126,7 @@ fn of_record(record: &AuditRecord) -> Row {
             _ => Mark::Dot,
         },
         text: told(record),
-        kind: "audit",
+        kind: kind_of_write(&record.action),
         by: record.actor.name.clone(),
         event: None,
         record: Some(record.clone()),
@@ -201,6 +190,18 @@ pub fn term(events: &[Event], row: &Row, now: Option<u64>) -> Option<u64> {
 pub fn verified(chain: &AuditVerification, index: u64) -> Option<i64> {
     let is_part = chain.from_index <= Some(index) && Some(index) <= chain.to_index;
     clock::parse(&chain.verified_at).filter(|_| chain.ok && is_part)
+}
+
+/// The same of what somebody did, by the words of its name.
+fn kind_of_write(action: &str) -> &'static str {
+    let has = |words: &[&str]| action.split('-').any(|word| words.contains(&word));
+    match action {
+        _ if has(&["token", "log"]) && !action.ends_with("level") => "token",
+        _ if has(&["publish", "rollback", "fleet", "adopt", "diff"]) => "configuration",
+        _ if has(&["license"]) => "licence",
+        _ if has(&["node", "drain", "undrain", "gateway", "level"]) && !has(&["feature"]) => "node",
+        _ => "group",
+    }
 }
 
 /// The group that a kind of event belongs to.
@@ -297,8 +298,8 @@ mod tests {
         assert_eq!(
             seen,
             [
-                (9, "audit", "maria"),
-                (8, "audit", "maria"),
+                (9, "configuration", "maria"),
+                (8, "token", "maria"),
                 (7, "node", "")
             ]
         );
@@ -308,6 +309,38 @@ mod tests {
             ..Filter::default()
         };
         assert_eq!(rows(&events, &records, &filter).len(), 2);
+    }
+
+    #[test]
+    fn the_kind_that_is_chosen_is_the_kind_that_is_shown() {
+        let events = [event(9, EventKind::VersionPublished, "maria published v2")];
+        let actions = [
+            "publish",
+            "install-license",
+            "log-in",
+            "drain",
+            "set-log-level",
+            "transfer-leadership",
+            "raise-feature-level",
+        ];
+        let records = (1..).zip(actions).map(|(n, action)| record(10 - n, action));
+        let records: Vec<_> = records.collect();
+        for (kind, indexes) in [
+            ("configuration", vec![9]),
+            ("licence", vec![8]),
+            ("token", vec![7]),
+            ("node", vec![6, 5]),
+            ("group", vec![4, 3]),
+        ] {
+            let filter = Filter {
+                kind: Some(kind.to_owned()),
+                ..Filter::default()
+            };
+            let found = rows(&events, &records, &filter);
+            assert!(found.iter().all(|row| row.kind == kind));
+            let found: Vec<_> = found.iter().map(|row| row.index).collect();
+            assert_eq!(found, indexes, "{kind}");
+        }
     }
 
     #[test]

@@ -5,7 +5,6 @@ use krakend_api::{Alarm, GroupStatus, Node, NodeState, RolloutProgress};
 use super::clock::{self, Zone};
 use super::event::Mark;
 use super::format;
-use super::host::fixed;
 use super::rollout::{self, Step};
 
 /// How bad it is.
@@ -66,13 +65,13 @@ fn no_leader(facts: &Facts<'_>) -> Option<Verdict> {
         tone: Tone::Bad,
         mark: Mark::ManagerUnreachable,
         title: format!(
-            "No leader. {needed} of {} managers must reach each other.",
+            "No leader: {needed} of {} managers must be connected.",
             status.voters
         ),
         lines: vec![
-            "All nodes go on serving with the configuration that they have.".to_owned(),
+            "Nodes keep serving their current configuration.".to_owned(),
             format!(
-                "Nothing can be changed until there is a leader. What you see is from {}.",
+                "Changes are blocked until a leader is elected. This data is from {}.",
                 status.answered_by_name
             ),
         ],
@@ -89,8 +88,8 @@ fn no_nodes(facts: &Facts<'_>) -> Option<Verdict> {
             mark: Mark::Pending,
             title: "No nodes yet. Nothing serves traffic.".to_owned(),
             lines: vec![
-                "Start krakend-node on a machine and name one manager as its seed.".to_owned(),
-                "It finds the others by itself and shows up here in seconds.".to_owned(),
+                "Start krakend-node on a machine with one manager as its seed.".to_owned(),
+                "It appears here within seconds.".to_owned(),
             ],
         })
 }
@@ -116,7 +115,7 @@ fn failing(facts: &Facts<'_>) -> Option<Verdict> {
     let share = share.and_then(|(before, _)| before.rsplit(' ').next());
     let share = share.map_or_else(String::new, |percent| format!("{percent} % of "));
     let title = match alarm.kind.as_str() {
-        "traffic-fallen" => "Hardly any traffic comes in.".to_owned(),
+        "traffic-fallen" => "Hardly any traffic is coming in.".to_owned(),
         "endpoints-gone" => {
             format!("Serving traffic, but {share}requests are for endpoints that are gone.")
         }
@@ -150,9 +149,9 @@ fn alarmed(facts: &Facts<'_>) -> Option<Verdict> {
         tone: Tone::Warning,
         mark: Mark::Unreachable,
         title: format!(
-            "{} {} you.",
+            "{} {} attention.",
             opening(facts),
-            subject(count, "alarm", "wants", "want")
+            subject(count, "alarm", "needs", "need")
         ),
         lines: vec![
             format!("{}.", format::sentence(&first.message)),
@@ -178,23 +177,16 @@ fn silent_nodes(facts: &Facts<'_>) -> Option<Verdict> {
     let first = of(NodeState::Unreachable)
         .next()
         .or_else(|| of(NodeState::Down).next())?;
-    let (verb, pronoun) = if silent == 1 {
-        ("does", "Its seat is")
+    let title = if active == 0 {
+        "No node is reachable. Traffic is at risk.".to_owned()
     } else {
-        ("do", "Their seats are")
-    };
-    let title = match (active, down > 0 && unreachable == 0) {
-        (0, _) => "No node answers. Traffic is in danger.".to_owned(),
-        (_, true) => format!(
-            "{} {} down.",
-            opening(facts),
-            subject(silent, "node", "is", "are")
-        ),
-        (_, false) => format!(
-            "{} {} {verb} not answer.",
-            opening(facts),
-            subject(silent, "node", "", "").trim_end()
-        ),
+        let state = if unreachable == 0 {
+            "down"
+        } else {
+            "unreachable"
+        };
+        let nodes = subject(silent, "node", "is", "are");
+        format!("{} {nodes} {state}.", opening(facts))
     };
     let names = listed(
         facts
@@ -205,28 +197,25 @@ fn silent_nodes(facts: &Facts<'_>) -> Option<Verdict> {
     let since = clock::parse(&first.state_since)
         .map(|at| format::duration(facts.now_ms - at))
         .unwrap_or_else(|| "a while".to_owned());
-    let has = if silent == 1 { "has" } else { "have" };
     let mut line = if silent == 1 {
-        format!("{names} {has} been silent for {since}. {pronoun} kept.")
+        format!("No contact with {names} for {since}. Its seat is kept.")
     } else {
-        format!("{names} {has} been silent, the newest for {since}. {pronoun} kept.")
+        format!("No contact with {names}, the latest for {since}. Their seats are kept.")
     };
     if let Some(at) = first.down_at.as_deref().and_then(clock::parse)
         && first.state == NodeState::Unreachable
         && at > facts.now_ms
     {
         line.push_str(&format!(
-            " Unless it answers, it counts as down at {}.",
+            " It will be marked down at {}.",
             facts.zone.seconds(at)
         ));
     }
     let others = match active {
-        0 => {
-            "The managers hear from no node. Look at the machines and the network first.".to_owned()
-        }
-        1 => "The other node carries the traffic.".to_owned(),
+        0 => "No manager can reach any node. Check the machines and the network.".to_owned(),
+        1 => "The other node is handling the traffic.".to_owned(),
         n => format!(
-            "The other {} nodes carry the traffic{}.",
+            "The other {} nodes are handling the traffic{}.",
             format::integer(n as u64),
             busiest(facts)
         ),
@@ -253,7 +242,7 @@ fn busiest(facts: &Facts<'_>) -> String {
     let busy = active.filter_map(|n| Some((n.cpu_percent?, &n.name)));
     let most = busy.reduce(|a, b| if b.0 > a.0 { b } else { a });
     most.map_or_else(String::new, |(cpu, name)| {
-        format!(": highest CPU {} %, on {name}", fixed(cpu, 0))
+        format!(": highest CPU {cpu:.0} %, on {name}")
     })
 }
 
@@ -274,7 +263,7 @@ fn refused(facts: &Facts<'_>) -> Option<Verdict> {
         title: format!(
             "{} {} refused{version}.",
             opening(facts),
-            subject(count, "node", "", "").trim_end()
+            format::nodes(count)
         ),
         lines: vec![
             format!(
@@ -282,7 +271,7 @@ fn refused(facts: &Facts<'_>) -> Option<Verdict> {
                 first.name,
                 first.refusal.as_deref().unwrap_or_default()
             ),
-            "It goes on serving the version that it had.".to_owned(),
+            "It keeps serving its previous version.".to_owned(),
         ],
     })
 }
@@ -294,17 +283,16 @@ fn missing_managers(facts: &Facts<'_>) -> Option<Verdict> {
         tone: Tone::Warning,
         mark: Mark::ManagerUnreachable,
         title: format!(
-            "{} {} not answer.",
+            "{} {} unreachable.",
             opening(facts),
-            subject(missing, "manager", "does", "do")
+            subject(missing, "manager", "is", "are")
         ),
         lines: vec![
             match status.can_lose {
-                0 => "No further manager may be lost, or nothing can be changed until it is back."
-                    .to_owned(),
-                n => format!("{} more can be lost.", format::count_word(n)),
+                0 => "If another one fails, changes are blocked until it is back.".to_owned(),
+                n => format!("{n} more can fail."),
             },
-            "Nodes are not affected: they serve with or without managers.".to_owned(),
+            "Nodes are not affected.".to_owned(),
         ],
     })
 }
@@ -334,7 +322,7 @@ fn not_ready(facts: &Facts<'_>) -> Option<Verdict> {
             subject(count, "node", "is", "are")
         ),
         lines: vec![format!(
-            "{} answered its health check with not ready.",
+            "Health check failing: {}.",
             listed(waiting.iter().copied())
         )],
     })
@@ -351,41 +339,36 @@ fn all_well(facts: &Facts<'_>) -> Verdict {
         .as_ref()
         .filter(|(_, p)| rollout::is_running(p));
     let title = match active {
-        1 => format!("{} The only node answers.", opening(facts)),
+        1 => format!("{} The only node is up.", opening(facts)),
         n => {
-            let count = format::count_word(u32::try_from(n).unwrap_or(u32::MAX));
-            format!(
-                "{} All {} nodes answer.",
-                opening(facts),
-                count.to_ascii_lowercase()
-            )
+            let count = format::integer(n as u64);
+            format!("{} All {count} nodes are up.", opening(facts))
         }
     };
     let first = match (&facts.newest, running) {
         (_, Some((v, p))) => {
             let applied = format::of(p.applied.into(), p.total.into());
-            format!("v{v} is on its way: {applied} nodes have applied it.")
+            format!("Publishing v{v}: {applied} nodes updated.")
         }
-        (Some((v, _)), None) if active > 1 => format!("All of them run v{v}."),
+        (Some((v, _)), None) if active > 1 => format!("All run v{v}."),
         (Some((v, _)), None) => format!("It runs v{v}."),
-        (None, None) => "No version is published yet.".to_owned(),
+        (None, None) => "No version published yet.".to_owned(),
     };
     let second = match facts.status.can_lose {
-        0 => "No manager may be lost, or nothing can be changed until it is back.".to_owned(),
-        1 => "One manager can be lost without any effect on traffic or changes.".to_owned(),
+        0 => "If a manager fails, changes are blocked until it is back.".to_owned(),
         n => format!(
-            "{} managers can be lost without any effect.",
-            format::count_word(n)
+            "{} can fail without affecting traffic or changes.",
+            format::managers(n)
         ),
     };
     let drained = facts.nodes.iter();
     let drained = drained.filter(|n| n.state == NodeState::Active && n.draining_since.is_some());
     let drained = match u32::try_from(drained.count()).unwrap_or(u32::MAX) {
         0 => None,
-        1 => Some("One of them is drained and takes no new traffic.".to_owned()),
+        1 => Some("1 node is drained and takes no new traffic.".to_owned()),
         n => Some(format!(
-            "{} of them are drained and take no new traffic.",
-            format::count_word(n)
+            "{} are drained and take no new traffic.",
+            format::nodes(n)
         )),
     };
     Verdict {
@@ -412,11 +395,8 @@ fn opening(facts: &Facts<'_>) -> &'static str {
 }
 
 fn subject(n: u32, noun: &str, singular: &str, plural: &str) -> String {
-    if n == 1 {
-        format!("One {noun} {singular}")
-    } else {
-        format!("{} {noun}s {plural}", format::count_word(n))
-    }
+    let verb = if n == 1 { singular } else { plural };
+    format!("{} {verb}", format::count(n.into(), noun))
 }
 
 /// `a`, `a and b`, `a, b and 3 more`.

@@ -1,8 +1,8 @@
 //! Buttons that change something.
 
 use crate::data::store::{Act, Ask, Store};
-use crate::view::prelude::*;
 use krakend_api::Role;
+use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// A button for what needs a role and a leader. While it cannot be used it says why.
@@ -18,30 +18,17 @@ pub fn Action(
     /// Why it cannot be used for a reason of its own.
     #[prop(optional, into)]
     blocked: Option<Signal<Option<String>>>,
-    run: impl Fn() + Send + Sync + 'static,
+    #[prop(into)] run: Callback<()>,
 ) -> impl IntoView {
-    let look = (format!("button {class}"), testid);
-    action(store, label, need, look, blocked, Box::new(run))
-}
-
-/// The same for every `run`, so that there is one copy of it. The look is class and test id.
-fn action(
-    store: Store,
-    label: Signal<String>,
-    need: Role,
-    (class, testid): (String, &'static str),
-    blocked: Option<Signal<Option<String>>>,
-    run: Box<dyn Fn() + Send + Sync>,
-) -> AnyView {
     let why = Memo::new(move |_| {
         store
             .hindrance(need)
             .or_else(|| blocked.and_then(|b| b.get()))
     });
     view! {
-        <button type="button" class=class data-testid=testid title=move || why.get()
+        <button type="button" class=format!("button {class}") data-testid=testid title=move || why.get()
             aria-disabled=move || why.get().is_some().to_string()
-            on:click=move |_| if why.get_untracked().is_none() { run() }>
+            on:click=move |_| if why.get_untracked().is_none() { run.run(()) }>
             {label}
             {move || why.get().map(|why| view! { <span class="reader">" (" {why} ")"</span> })}
         </button>
@@ -61,9 +48,11 @@ pub fn Download(
     move || match why.get() {
         None => {
             view! { <a class="button hide-phone" href=href download data-testid=testid>{label}</a> }
+                .into_any()
         }
         Some(why) => {
             view! { <span class="button hide-phone" aria-disabled="true" title=why>{label}</span> }
+                .into_any()
         }
     }
 }

@@ -4,7 +4,7 @@ use super::mark::MarkIcon;
 use crate::data::api::Failure;
 use crate::data::store::{Remote, Store};
 use crate::pure::event::Mark;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
 /// Shows a remote value: grey bars before it is there, a sentence when it could not be read, else the content.
 pub fn remote<T, V>(
@@ -26,8 +26,8 @@ where
 /// What stands in the place of something that is not there: why it could not be read, or grey bars while it is.
 pub fn missing(failure: Option<&Failure>) -> AnyView {
     match failure {
-        Some(failure) => view! { <Failed text=failure.clone() /> },
-        None => view! { <Waiting /> },
+        Some(failure) => view! { <Failed text=failure.clone() /> }.into_any(),
+        None => view! { <Waiting /> }.into_any(),
     }
 }
 
@@ -63,14 +63,14 @@ pub fn Failed(text: Failure) -> impl IntoView {
     let again = store.map(|store| {
         let next = move || {
             let at = store.beat_ms.get();
-            (at > store.clock_ms.get()).then(|| format!("Next try at {}. ", store.zone().seconds(at)))
+            (at > store.clock_ms.get()).then(|| format!("Retrying at {}. ", store.zone().seconds(at)))
         };
-        view! { <p>{next} <button type="button" class="link" data-testid="again" on:click=move |_| store.read_all()>"Try again"</button></p> }
+        view! { <p>{next} <button type="button" class="link" data-testid="again" on:click=move |_| store.read_all()>"Retry now"</button></p> }
     });
     let title = if again.is_some() {
         "Could not load"
     } else {
-        "Not with this token"
+        "Not allowed"
     };
     view! {
         <div class="failed" data-testid="failed">

@@ -2,9 +2,8 @@
 
 use crate::pure::chart::{Chart, Drawing, Marked, MomentKind};
 use crate::pure::event::Mark;
-use crate::pure::host::fixed;
-use crate::view::prelude::*;
 use leptos::html::Div;
+use leptos::prelude::*;
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::ResizeObserver;
@@ -54,10 +53,10 @@ pub fn LineChart(
     let as_table = RwSignal::new(false);
     view! {
         <div class="chart-frame" class:tall=tall>
-        <div class="chart" class:tall=tall class:away=move || as_table.get() || lost.with(Option::is_some) node_ref=host tabindex="0" role="group" aria-label="Chart; left and right arrow move through time"
+        <div class="chart" class:tall=tall class:away=move || as_table.get() || lost.with(Option::is_some) node_ref=host tabindex="0" role="group" aria-label="Chart: the left and right arrow keys move through time"
             on:pointermove=point on:pointerleave=move |_| hover.set(None) on:keydown=step on:blur=move |_| hover.set(None)>
             <svg role="img" aria-label=sentence width=move || drawing.with(|d| d.width) height=height
-                viewBox=move || drawing.with(|d| format!("0 0 {} {}", fixed(d.width, 0), fixed(height, 0)))>
+                viewBox=move || drawing.with(|d| format!("0 0 {:.0} {height:.0}", d.width))>
                 {move || drawing.with(body)}
                 {move || hover.get().and_then(|at| drawing.with(|d| d.x_of(at).map(|x| (at, x, d.width, d.top, d.bottom)))).map(|(at, x, width, top, bottom)| {
                     let zone = chart.with_untracked(|c| c.zone);
@@ -77,7 +76,7 @@ pub fn LineChart(
         {move || lost.with(|l| l.as_ref().map(|failure| cell::missing(failure.as_ref())))}
         {move || as_table.get().then(|| chart.with(|c| chart_table::table(c, sentence.get())))}
         <button type="button" class="quiet-icon chart-switch" data-testid="chart-table" aria-pressed=move || as_table.get().to_string()
-            aria-label="The numbers as a table" title="The numbers as a table" on:click=move |_| as_table.update(|t| *t = !*t)><IconView icon=Icon::List /></button>
+            aria-label="Show as a table" title="Show as a table" on:click=move |_| as_table.update(|t| *t = !*t)><IconView icon=Icon::List /></button>
         </div>
     }
 }

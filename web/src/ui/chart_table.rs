@@ -2,7 +2,7 @@
 
 use crate::pure::chart::{Chart, Series};
 use crate::pure::format;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
 /// The newest first.
 const MOST_ROWS: usize = 400;
@@ -42,7 +42,7 @@ pub fn table(chart: &Chart, sentence: String) -> AnyView {
         .collect_view();
     view! {
         <div class="chart-table" tabindex="0" role="region" aria-label=sentence>
-            <table class="table dense"><thead><tr><th scope="col">"From"</th>{head}</tr></thead><tbody>{rows}</tbody></table>
+            <table class="table dense"><thead><tr><th scope="col">"Time"</th>{head}</tr></thead><tbody>{rows}</tbody></table>
         </div>
     }
     .into_any()

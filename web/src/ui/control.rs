@@ -3,7 +3,7 @@
 use super::icon::{Icon, IconView};
 use crate::data::choices::RANGES;
 use crate::data::store::Store;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
 /// The range of all charts.
 #[component]
@@ -18,7 +18,7 @@ pub fn Ranges(store: Store) -> impl IntoView {
             }
         })
         .collect_view();
-    view! { <div class="segments ranges" role="group" aria-label="Range of the charts">{buttons}</div> }
+    view! { <div class="segments ranges" role="group" aria-label="Time range">{buttons}</div> }
 }
 
 /// A few choices side by side.

@@ -2,7 +2,7 @@
 
 use crate::pure::diff::{self, Half, Row};
 use crate::pure::format;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
 /// Rows drawn at most; a larger difference is exported.
 const MOST: usize = 3_000;
@@ -18,7 +18,7 @@ pub fn SideBySide(unified: String) -> impl IntoView {
             <colgroup><col class="number"/><col class="sign"/><col/><col class="number"/><col class="sign"/><col/></colgroup>
             <tbody>{drawn}</tbody>
         </table>
-        {(more > 0).then(|| view! { <p class="cell calm">{format::integer(more as u64)} " more rows are not drawn: export both versions to compare them."</p> })}
+        {(more > 0).then(|| view! { <p class="cell calm">{format::integer(more as u64)} " more lines are not shown. Export both versions to compare them."</p> })}
     }
 }
 

@@ -14,15 +14,15 @@ use crate::data::store::{Ask, Connection, Login, Store};
 use crate::pure::event::Mark;
 use crate::pure::route::{Place, Section};
 use crate::pure::{format, nodes, rollout};
-use crate::view::prelude::*;
 use krakend_api::{LicenseState, Manager, ManagerRole, NodeState};
+use leptos::prelude::*;
 use std::sync::Arc;
 
 /// The frame with a page inside.
 #[component]
 pub fn Frame(store: Store, children: Children) -> impl IntoView {
     view! {
-        <a class="skip" href="#sheet">"Skip to the content"</a>
+        <a class="skip" href="#sheet">"Skip to content"</a>
         <div class="frame">
             <Side store />
             <main class="sheet" id="sheet" tabindex="-1" class:stale=move || store.is_stale()>{children()}</main>
@@ -79,7 +79,7 @@ pub fn HeadTabs(
             }
         })
         .collect_view();
-    view! { <nav class="head-tabs" aria-label="Parts of this page">{links}</nav> }
+    view! { <nav class="head-tabs" aria-label="Sections of this page">{links}</nav> }
 }
 
 #[component]
@@ -129,7 +129,7 @@ fn fleet_choice(store: Store) -> impl IntoView {
         }
         let options = names.into_iter().map(|name| {
             let chosen = name == shown;
-            view! { <option value=name.clone() prop:selected=chosen>{name}</option> }
+            view! { <option value=name.clone() prop:selected=chosen>{name.clone()}</option> }
         });
         let options = options.collect_view();
         view! {
@@ -194,14 +194,15 @@ fn badge(store: Store, section: Section) -> Option<(Option<Mark>, String)> {
                     Some((None, text))
                 });
             };
-            Some(match newest {
-                None => (None, "none".to_owned()),
-                Some(n) if n.rollout.refused > 0 => (Some(Mark::Refused), format!("v{}", n.number)),
-                Some(n) if rollout::is_running(&n.rollout) => {
-                    (Some(Mark::Applying), format!("v{}", n.number))
-                }
-                Some(n) => (None, format!("v{}", n.number)),
-            })
+            if newest.is_none() {
+                return Some((None, "none".to_owned()));
+            }
+            let (version, now) = store.rollout()?;
+            let mark = match now.refused {
+                0 => rollout::is_running(&now).then_some(Mark::Applying),
+                _ => Some(Mark::Refused),
+            };
+            Some((mark, format!("v{version}")))
         }),
         Section::Managers => store.status.with(|status| {
             let s = status.value.as_ref()?;
@@ -228,7 +229,7 @@ fn badge(store: Store, section: Section) -> Option<(Option<Mark>, String)> {
                 LicenseState::Grace => Some((Some(Mark::Expiring), "grace".to_owned())),
                 LicenseState::Free | LicenseState::Valid if l.over_by > 0 => Some((
                     Some(Mark::Unreachable),
-                    format!("over {}", format::integer(l.over_by.into())),
+                    format!("{} over", format::integer(l.over_by.into())),
                 )),
                 _ => None,
             }
@@ -269,18 +270,19 @@ fn person(store: Store) -> impl IntoView {
 #[component]
 fn PersonButtons(store: Store) -> impl IntoView {
     // A draft goes with the session.
-    let sign_out = move |_| match store.draft() {
+    let sign_out = move |_| {
+        match store.draft() {
         None => store.sign_out(),
         Some(_) => ask(
             store,
             Ask {
                 title: "Sign out and discard your draft?".to_owned(),
                 consequence: vec![(
-                    "What you wrote is gone:".to_owned(),
-                    "a draft may hold secrets, so this browser does not keep it.".to_owned(),
+                    "Your changes will be lost.".to_owned(),
+                    "Drafts may contain secrets, so this browser does not keep them after you sign out.".to_owned(),
                 )],
                 typed: None,
-                safe: "Stay".to_owned(),
+                safe: "Stay signed in".to_owned(),
                 danger: "Sign out".to_owned(),
                 dangerous: true,
                 run: Arc::new(move || {
@@ -289,6 +291,7 @@ fn PersonButtons(store: Store) -> impl IntoView {
                 }),
             },
         ),
+    }
     };
     view! {
         <span class="grow"></span>
@@ -310,7 +313,7 @@ pub fn ThemeButton() -> impl IntoView {
         browser::set_theme(theme);
     };
     view! {
-        <button type="button" class="quiet-icon" aria-label="Switch between light and dark" title="Light or dark" data-testid="theme" on:click=toggle>
+        <button type="button" class="quiet-icon" aria-label="Switch theme" title="Switch theme" data-testid="theme" on:click=toggle>
             <IconView icon=Icon::Theme />
         </button>
     }

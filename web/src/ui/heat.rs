@@ -2,7 +2,7 @@
 
 use crate::pure::heat::{self, Cell, LIMITS_MS, LIMITS_PERCENT, Measure};
 use crate::pure::scale::tick_label;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 use wasm_bindgen::JsCast;
 
 pub const WIDTH: f64 = 240.0;

@@ -6,8 +6,8 @@ use crate::data::navigation;
 use crate::data::store::{Login, Store};
 use crate::pure::keys::{Action, Keys};
 use crate::pure::route::Section;
-use crate::view::prelude::*;
 use leptos::ev;
+use leptos::prelude::*;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, HtmlElement, KeyboardEvent};
 
@@ -93,14 +93,14 @@ pub fn Help(store: Store) -> impl IntoView {
             .collect_view()
     };
     view! {
-        <Dialog open=store.help title="Keys">
+        <Dialog open=store.help title="Keyboard shortcuts">
             <ul class="keys">
                 {pages()}
                 <li><span><kbd>"/"</kbd></span> <span>"Search or filter"</span></li>
-                <li><span><kbd>"j"</kbd> <kbd>"k"</kbd></span> <span>"Next and previous row"</span></li>
+                <li><span><kbd>"j"</kbd> <kbd>"k"</kbd></span> <span>"Next or previous row"</span></li>
                 <li><span><kbd>"Enter"</kbd></span> <span>"Open the row"</span></li>
-                <li><span><kbd>"["</kbd> <kbd>"]"</kbd></span> <span>"Shorter and longer range"</span></li>
-                <li><span><kbd>"?"</kbd></span> <span>"This list"</span></li>
+                <li><span><kbd>"["</kbd> <kbd>"]"</kbd></span> <span>"Shorter or longer time range"</span></li>
+                <li><span><kbd>"?"</kbd></span> <span>"Show shortcuts"</span></li>
                 <li><span><kbd>"Esc"</kbd></span> <span>"Close"</span></li>
             </ul>
             <div class="dialog-foot"><button type="button" class="button" on:click=move |_| store.help.set(false)>"Close"</button></div>

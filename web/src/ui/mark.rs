@@ -1,9 +1,7 @@
 //! State marks, 12 px. Always beside a word; readers hear the word only.
 
 use crate::pure::event::Mark;
-use crate::pure::rollout::Step;
-use crate::view::prelude::*;
-use krakend_api::{ManagerRole, NodeState};
+use leptos::prelude::*;
 
 const HEXAGON: &str = "M6 .8 10.5 3.4v5.2L6 11.2 1.5 8.6V3.4z";
 const RING: &str = "M10.5 6a4.5 4.5 0 1 1-9 0 4.5 4.5 0 0 1 9 0z";
@@ -83,38 +81,5 @@ fn tone(mark: Mark) -> &'static str {
         | Mark::Learner
         | Mark::RolledBack
         | Mark::Dot => "t-idle",
-    }
-}
-
-/// Mark and word of a node's state.
-#[must_use]
-pub fn of_node(state: NodeState) -> (Mark, &'static str) {
-    match state {
-        NodeState::Active => (Mark::Active, "active"),
-        NodeState::Unreachable => (Mark::Unreachable, "unreachable"),
-        NodeState::Down => (Mark::Down, "down"),
-        NodeState::Removed => (Mark::Removed, "removed"),
-    }
-}
-
-/// Mark and word of a manager's role.
-#[must_use]
-pub fn of_manager(role: ManagerRole) -> (Mark, &'static str) {
-    match role {
-        ManagerRole::Leader => (Mark::Leader, "leader"),
-        ManagerRole::Follower => (Mark::Follower, "follower"),
-        ManagerRole::Learner => (Mark::Learner, "learner"),
-        ManagerRole::Unreachable => (Mark::ManagerUnreachable, "unreachable"),
-    }
-}
-
-/// Mark of a step of publishing.
-#[must_use]
-pub fn of_step(step: Step) -> Mark {
-    match step {
-        Step::Applied => Mark::Applied,
-        Step::Applying => Mark::Applying,
-        Step::Refused => Mark::Refused,
-        Step::Pending | Step::None => Mark::Pending,
     }
 }

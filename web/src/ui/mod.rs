@@ -14,5 +14,6 @@ pub mod heat;
 pub mod icon;
 pub mod keyboard;
 pub mod mark;
+pub mod reader;
 pub mod status_line;
 pub mod toast;

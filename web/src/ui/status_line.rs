@@ -1,14 +1,16 @@
 //! The line at the bottom of every page.
 
+use super::button::ask;
 use super::mark::MarkIcon;
 use crate::data::browser;
 use crate::data::follow;
-use crate::data::store::{Connection, Store};
+use crate::data::store::{Ask, Connection, Store};
 use crate::data::stream;
 use crate::pure::event::Mark;
 use crate::pure::format;
-use crate::view::prelude::*;
 use krakend_api::GroupStatus;
+use leptos::prelude::*;
+use std::sync::Arc;
 
 /// So often at most readers are told what has changed.
 const SAID_EVERY_MS: i64 = 10_000;
@@ -34,7 +36,7 @@ pub fn StatusLine(store: Store) -> impl IntoView {
             {move || if stale.get() { old(store).into_any() } else { facts(store).into_any() }}
             <span class="grow"></span>
             {move || stale.get().then(|| view! {
-                <button type="button" class="link" on:click=move |_| stream::open(store)>"Try now"</button>
+                <button type="button" class="link" on:click=move |_| stream::open(store)>"Retry now"</button>
             })}
             <span class="part zone">"Times in " {browser::zone_name()}</span>
             <time class="part clock" aria-hidden="true">{move || store.zone().seconds(store.clock_ms.get())}</time>
@@ -57,7 +59,7 @@ fn announced(store: Store) -> Memo<String> {
 
 fn leader(s: &GroupStatus) -> String {
     match &s.leader_name {
-        Some(name) => format!("{name} leads, term {}", s.term),
+        Some(name) => format!("Leader {name}, term {}", s.term),
         None => format!("No leader, term {}", s.term),
     }
 }
@@ -65,14 +67,14 @@ fn leader(s: &GroupStatus) -> String {
 fn writes(s: &GroupStatus) -> String {
     if s.leader_id.is_none() {
         return format!(
-            "{} of {} managers needed to write",
+            "{} of {} managers needed for changes",
             s.voters / 2 + 1,
             s.voters
         );
     }
     let can_lose = match s.can_lose {
-        0 => "none can be lost".to_owned(),
-        n => format!("can lose {n}"),
+        0 => "none can fail".to_owned(),
+        n => format!("{n} can fail"),
     };
     format!(
         "{} of {} managers, {can_lose}",
@@ -148,21 +150,48 @@ fn old(store: Store) -> impl IntoView {
         let at = store.zone().seconds(heard_ms);
         let age = move || format::duration(store.clock_ms.get() - heard_ms);
         Some(view! {
-            <span class="part" role="alert">{format!("{name} does not answer since {at}")}</span>
+            <span class="part" role="alert">{format!("No response from {name} since {at}")}</span>
             {move || match (store.elsewhere.get(), store.trying.get()) {
                 (Some(there), _) => {
-                    let text = format!("{} answers: go there", there.name);
+                    let text = format!("Switch to {}", there.name);
                     let address = there.address.clone();
                     let leave = move |e: web_sys::MouseEvent| {
                         e.prevent_default();
-                        follow::leave_for(&address);
+                        leave(store, &address);
                     };
                     view! { <a class="part link" data-testid="elsewhere" href=there.address on:click=leave>{text}</a> }.into_any()
                 }
                 (None, Some(name)) => view! { <span class="part managers" data-testid="trying">{format!("Trying {name}")}</span> }.into_any(),
-                (None, None) => view! { <span class="part managers">"Trying again by itself"</span> }.into_any(),
+                (None, None) => view! { <span class="part managers">"Retrying automatically"</span> }.into_any(),
             }}
-            <span class="part nodes" aria-hidden="true">{format!("Showing {at}, ")} {age} " old"</span>
+            <span class="part nodes" aria-hidden="true">{format!("Data from {at}, ")} {age} " old"</span>
         })
     }
+}
+
+/// Opens the page at another manager. A draft cannot go along, so it is asked for.
+fn leave(store: Store, address: &str) {
+    if !follow::has_draft(store) {
+        return follow::leave_for(address);
+    }
+    let address = address.to_owned();
+    let here = browser::host();
+    ask(
+        store,
+        Ask {
+            title: "Switch without your draft?".to_owned(),
+            consequence: vec![(
+                format!("Your draft stays at {here}."),
+                "It is there again when you return to that address.".to_owned(),
+            )],
+            typed: None,
+            safe: "Stay here".to_owned(),
+            danger: "Switch".to_owned(),
+            dangerous: true,
+            run: Arc::new(move || {
+                follow::leave_for(&address);
+                Box::pin(async { Ok("Switching.".to_owned()) })
+            }),
+        },
+    );
 }

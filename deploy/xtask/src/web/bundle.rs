@@ -8,8 +8,6 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{names, plain};
-
 const FONTS: [&str; 2] = [
     "geist-latin-wght-normal.woff2",
     "geist-mono-latin-400-normal.woff2",
@@ -45,12 +43,11 @@ pub fn write(web: &Path, built: &Path, dist: &Path) -> Result<()> {
         bundle.add(font, read(&web.join("fonts").join(font))?);
     }
     bundle.add("favicon.svg", read(&web.join("favicon.svg"))?);
-    let style = bundle.rename(&plain::sheet(&style(&web.join("style"))?));
+    let style = bundle.rename(&style(&web.join("style"))?);
     bundle.add("app.css", style.into_bytes());
-    let script = plain::script(&text(&built.join("app.js"))?);
-    let (script, module) = names::shorten(script, &read(&built.join("app_bg.wasm"))?)?;
-    bundle.add("app_bg.wasm", module);
-    bundle.add("app.js", bundle.rename(&script).into_bytes());
+    bundle.add("app_bg.wasm", read(&built.join("app_bg.wasm"))?);
+    let script = bundle.rename(&text(&built.join("app.js"))?);
+    bundle.add("app.js", script.into_bytes());
     let boot = bundle.rename(&text(&web.join("boot.js"))?);
     bundle.add("boot.js", boot.into_bytes());
     let page = bundle.rename(&text(&web.join("index.html"))?);

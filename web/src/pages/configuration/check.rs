@@ -7,8 +7,9 @@ use crate::data::store::Store;
 use crate::pure::event::Mark;
 use crate::pure::{format, lines, route};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::{self as wire, ConfigurationDiff, Finding, FindingSummary};
+use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// What the field of the text is described by.
@@ -64,7 +65,7 @@ pub fn run(store: Store, draft: Draft) {
     let begun = store.now_ms();
     spawn_local(async move {
         let path = format!("/v1/fleets/{}/check?summary=true", route::encode(&fleet));
-        let (found, failure) = match api::write("POST", &path, Some(&text), &[]).await {
+        let (found, failure) = match api::write(Method::POST, &path, Some(&text), &[]).await {
             Ok(answer) => (read(&answer), None),
             Err(failure) => split(failure),
         };
@@ -120,14 +121,15 @@ pub fn found(problem: &wire::Problem) -> wire::Checked {
 pub fn Findings(store: Store, draft: Draft) -> impl IntoView {
     let summary = move || {
         draft.checked.with(|c| match c {
-            None => "not yet".to_owned(),
+            None => "not run yet".to_owned(),
             Some(c) if c.failure.is_some() => "failed".to_owned(),
             Some(c) => {
-                let some =
-                    |n: usize, word: &str| format!("{n} {word}{}", if n == 1 { "" } else { "s" });
-                match (c.count("error"), c.count("warning")) {
-                    (0, 0) => "nothing found".to_owned(),
-                    (e, w) => format!("{}, {}", some(e, "error"), some(w, "warning")),
+                let counts = ["error", "warning"].map(|kind| (c.count(kind) as u64, kind));
+                let found = counts.iter().filter(|(n, _)| *n > 0);
+                let found: Vec<_> = found.map(|(n, kind)| format::count(*n, kind)).collect();
+                match found.is_empty() {
+                    true => "No problems found".to_owned(),
+                    false => found.join(", "),
                 }
             }
         })
@@ -167,7 +169,7 @@ pub fn Findings(store: Store, draft: Draft) -> impl IntoView {
         <aside class="editor-side">
             <section class="cell" aria-labelledby="check-title">
                 <div class="cell-head"><h2 id="check-title">"Check"</h2> <span class="context" role="status" id=SUMMARY data-testid="check-summary">{summary}</span> <span class="grow"></span> <span class="context">{when}</span></div>
-                {move || old().then(|| view! { <p class="note">"The text has changed since."</p> })}
+                {move || old().then(|| view! { <p class="note">"The text has changed since this check."</p> })}
                 {list}
             </section>
             <super::publish::Message store />
@@ -201,7 +203,7 @@ fn finding(draft: Draft, at: Option<usize>, kind: &FindingSummary) -> impl IntoV
         }
     };
     let line = move || draft.lines.with(now);
-    let places = (kind.count > 1).then(|| format!(" In {} places; this is the first.", kind.count));
+    let places = (kind.count > 1).then(|| format!(" First of {} places.", kind.count));
     view! {
         <li>
             <MarkIcon mark />
@@ -231,7 +233,7 @@ pub fn Against(store: Store, draft: Draft, parent: Signal<Option<u64>>) -> impl 
             );
             spawn_local(async move {
                 // An older manager cannot compare a draft: then nothing is shown.
-                if let Ok(answer) = api::write("POST", &path, Some(&text), &[]).await {
+                if let Ok(answer) = api::write(Method::POST, &path, Some(&text), &[]).await {
                     diff.set(api::parse(&answer).ok());
                 }
             });
@@ -239,10 +241,10 @@ pub fn Against(store: Store, draft: Draft, parent: Signal<Option<u64>>) -> impl 
     });
     move || {
         diff.get().map(|d| {
-            let title = format!("Your text against v{}", d.from);
+            let title = format!("Changes since v{}", d.from);
             view! {
                 <section class="cell" aria-label=title.clone()>
-                    <div class="cell-head"><h2>{title}</h2></div>
+                    <div class="cell-head"><h2>{title.clone()}</h2></div>
                     <Changes changes=d.changes served />
                 </section>
             }

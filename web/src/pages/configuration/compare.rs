@@ -2,6 +2,7 @@
 
 use super::View;
 use super::source::Document;
+use crate::data::api::{self, Failure};
 use crate::data::browser;
 use crate::data::resource;
 use crate::data::store::{Remote, Store};
@@ -9,8 +10,8 @@ use crate::pure::{clock, format, route, served};
 use crate::ui::cell;
 use crate::ui::control::Segments;
 use crate::ui::diff::{SideBySide, Unified};
-use crate::view::prelude::*;
 use krakend_api::{ChangeKind, ConfigurationChange, ConfigurationDiff, Statistics, VersionSummary};
+use leptos::prelude::*;
 
 /// What the endpoints of the fleet served.
 pub type Served = RwSignal<Remote<Statistics>>;
@@ -57,7 +58,7 @@ pub fn Compare(store: Store, page: View) -> impl IntoView {
                 <h2 id="compare-title">{title}</h2>
                 <span class="context">{counts}</span>
                 <span class="grow"></span>
-                <Segments label="How to show it" choices chosen=sides choose=move |s| sides.set(s) />
+                <Segments label="View" choices chosen=sides choose=move |s| sides.set(s) />
             </div>
             {move || {
                 let first = page.against.with(Option::is_none);
@@ -78,13 +79,27 @@ pub fn removes(diff: &ConfigurationDiff) -> bool {
 
 /// What the fleet served in the last 24 hours, as long as it is `wanted`.
 pub fn last_day(store: Store, wanted: Signal<bool>) -> Served {
-    resource::live(store, move || {
-        if !wanted.get() {
-            return String::new();
-        }
-        let fleet = route::encode(&store.fleet_name.get());
-        format!("/v1/statistics?fleet={fleet}&range_s=86400&step=24h&top=2000&consistency=stale")
+    resource::live(store, move || match wanted.get() {
+        true => day(&store.fleet_name.get()),
+        false => String::new(),
     })
+}
+
+/// The endpoints that a difference takes away, with what they served, for the question before it is published.
+pub async fn removed(
+    fleet: &str,
+    diff: Result<ConfigurationDiff, Failure>,
+) -> Option<(String, String)> {
+    // What is wrong with the document is told when it is published.
+    let diff = diff.ok().filter(removes)?;
+    let told = api::get::<Statistics>(&day(fleet)).await.ok();
+    served::removed(&diff, told.as_ref())
+}
+
+/// Address of what a fleet served in the last 24 hours.
+fn day(fleet: &str) -> String {
+    let fleet = route::encode(fleet);
+    format!("/v1/statistics?fleet={fleet}&range_s=86400&step=24h&top=2000&consistency=stale")
 }
 
 fn counts(diff: &ConfigurationDiff) -> String {
@@ -106,7 +121,7 @@ fn counts(diff: &ConfigurationDiff) -> String {
         parts.push(format!("{} removed", diff.endpoints_removed));
     }
     if parts.is_empty() {
-        "no endpoint changed".to_owned()
+        "no endpoints changed".to_owned()
     } else {
         parts.join(", ")
     }
@@ -129,7 +144,7 @@ fn body(
     let unified = diff.unified.clone();
     view! {
         <Changes changes=diff.changes.clone() served />
-        {same.then(|| view! { <p class="cell calm">"Both have the same content."</p> })}
+        {same.then(|| view! { <p class="cell calm">"No differences"</p> })}
         {(!same && side).then(|| view! { <div class="diff-heads"><p>{head(page.against.get_untracked())}</p><p>{head(page.shown.get_untracked())}</p></div> })}
         {(!same).then(|| if side { view! { <SideBySide unified /> }.into_any() } else { view! { <Unified unified /> }.into_any() })}
     }
@@ -158,7 +173,7 @@ pub fn Changes(
             let details = if change.details.is_empty() { word.to_owned() } else { change.details.join(", ") };
             // The font has no arrow.
             let details = details.replace('\u{2192}', "to");
-            let requests = move || served?.with(|s| served::requests(&change, s.value.as_ref()?)).map(|n| format!(", requests in the last 24 h: {}", format::integer(n)));
+            let requests = move || served?.with(|s| served::requests(&change, s.value.as_ref()?)).map(|n| format!(", {} in the last 24 h", format::count(n, "request")));
             view! { <li><span class=class aria-label=word>{sign}</span> <code>{subject}</code> <span>{details} {requests}</span></li> }
         })
         .collect_view();

@@ -9,8 +9,8 @@ use crate::ui::button::Action;
 use crate::ui::cell;
 use crate::ui::frame::Head;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::{Node, Role};
+use leptos::prelude::*;
 
 /// The page.
 #[component]
@@ -23,16 +23,18 @@ pub fn DriftPage(store: Store) -> impl IntoView {
                 return view! {
                     <section class="cell verdict-cell" data-testid="no-drift">
                         <MarkIcon mark=Mark::Applied />
-                        <div><h2>"No drift."</h2><p>"Every gateway runs the file that its node wrote. A file that somebody else changes shows up here: adopt it as the next version, or restart the gateway, which puts it right."</p></div>
+                        <div><h2>"No drift"</h2><p>"Every gateway runs the published file. A file that is edited on its node shows up here: adopt it as the next version, or restart the gateway to restore it."</p></div>
                     </section>
-                };
+                }
+                .into_any();
             }
             view! {
                 <table class="table">
-                    <thead><tr><th scope="col">"Node"</th><th scope="col">"What"</th><th scope="col">"File"</th><th scope="col">"Should be"</th><th scope="col">"Is"</th><th class="number" scope="col">"Found"</th><th><span class="reader">"Actions"</span></th></tr></thead>
+                    <thead><tr><th scope="col">"Node"</th><th scope="col">"Change"</th><th scope="col">"File"</th><th scope="col">"Expected"</th><th scope="col">"Actual"</th><th class="number" scope="col">"Detected"</th><th><span class="reader">"Actions"</span></th></tr></thead>
                     <tbody>{rows}</tbody>
                 </table>
             }
+            .into_any()
         })}
     }
 }
@@ -51,8 +53,9 @@ fn row(store: Store, node: &Node) -> Option<AnyView> {
                 <td><code title=drift.expected_digest.clone()>{short(&drift.expected_digest)}</code></td>
                 <td><code title=drift.found_digest.clone()>{short(&drift.found_digest)}</code></td>
                 <td class="number"><time title=at.map(clock::utc)>{when}</time></td>
-                <td class="c-adopt"><Action store label=Signal::stored("Adopt".to_owned()) need=Role::Operator class="small" testid="adopt" run=move || navigation::go(store, &editor) /></td>
+                <td class="c-adopt"><Action store label="Adopt" need=Role::Operator class="small" testid="adopt" run=move || navigation::go(store, &editor) /></td>
             </tr>
         }
+        .into_any()
     })
 }

@@ -4,17 +4,17 @@ use super::check::{self, Checked, Findings};
 use super::publish::Publish;
 use super::sheet::Sheet;
 use super::{context, source, tabs};
-use crate::data::api::{self, Failure};
+use crate::data::api;
 use crate::data::browser;
 use crate::data::navigation;
 use crate::data::store::{Act, Ask, Remote, Store};
-use crate::pure::{clock, format, json, lines, route};
+use crate::pure::{clock, format, lines, route};
 use crate::ui::button::{Action, ask};
 use crate::ui::cell;
 use crate::ui::frame::Head;
-use crate::view::prelude::*;
 use krakend_api::{Problem, Role};
 use leptos::html::Textarea;
+use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
 
@@ -71,15 +71,15 @@ impl Draft {
         }
         let run: Act = Arc::new(move || {
             begin();
-            Box::pin(async { Ok("The draft is discarded.".to_owned()) })
+            Box::pin(async { Ok("Draft discarded.".to_owned()) })
         });
         ask(
             store,
             Ask {
                 title: "Discard your draft?".to_owned(),
                 consequence: vec![(
-                    "What you wrote is gone.".to_owned(),
-                    "The editor begins with the newest version.".to_owned(),
+                    "Your changes will be lost.".to_owned(),
+                    "The editor loads the newest version.".to_owned(),
                 )],
                 typed: None,
                 safe: "Keep it".to_owned(),
@@ -132,20 +132,21 @@ impl Draft {
             return self.reset(store);
         }
         let path = format!("/v1/nodes/{}/document", route::encode(node));
-        let then = move |answer: Result<String, Failure>| match answer {
-            Ok(text) => {
-                self.begin(store);
-                self.write(store, json::indented(&text));
-                self.loaded.set(Remote::of(()));
-                // It is a draft like any other from here on.
-                navigation::replace(store, "/configuration/editor");
+        spawn_local(async move {
+            match api::get_text(&path).await {
+                Ok(text) => {
+                    self.begin(store);
+                    self.write(store, source::indented(&text));
+                    self.loaded.set(Remote::of(()));
+                    // It is a draft like any other from here on.
+                    navigation::replace(store, "/configuration/editor");
+                }
+                Err(failure) => {
+                    store.say(failure.text(), true);
+                    self.reset(store);
+                }
             }
-            Err(failure) => {
-                store.say(failure.text(), true);
-                self.reset(store);
-            }
-        };
-        api::ask(path, Box::new(then));
+        });
     }
 
     fn restore(self, store: Store) {
@@ -156,7 +157,7 @@ impl Draft {
         let text = match (kept, node) {
             (Some(text), None) => text,
             (Some(text), Some(_)) => {
-                let why = "This draft is older: discard it, then adopt the node's file.";
+                let why = "Discard your draft before you adopt the node's file.";
                 store.say(why.to_owned(), true);
                 text
             }
@@ -241,9 +242,9 @@ pub fn Editor(store: Store) -> impl IntoView {
         <div class="editor-page">
             <div class="editor-pane">
                 {move || if there.get() {
-                    view! { <EditorHead store draft /> <Sheet store draft /> }
+                    view! { <EditorHead store draft /> <Sheet store draft /> }.into_any()
                 } else {
-                    view! { <div class="cell">{missing}</div> }
+                    view! { <div class="cell">{missing}</div> }.into_any()
                 }}
             </div>
             <Findings store draft />
@@ -254,15 +255,15 @@ pub fn Editor(store: Store) -> impl IntoView {
 #[component]
 fn EditorHead(store: Store, draft: Draft) -> impl IntoView {
     let parent = move || match draft.parent.get() {
-        Some((number, _)) => format!("parent v{number}"),
-        None => "the first version".to_owned(),
+        Some((number, _)) => format!("based on v{number}"),
+        None => "first version".to_owned(),
     };
     let behind = move || {
         let newest = store
             .newest
             .with(|n| n.value.as_ref().and_then(Option::as_ref).map(|n| n.number))?;
         let parent = draft.parent.get().map_or(0, |p| p.0);
-        (newest > parent).then(|| format!("v{newest} has been published since"))
+        (newest > parent).then(|| format!("v{newest} was published since"))
     };
     let saved = move || {
         draft
@@ -293,7 +294,7 @@ fn EditorHead(store: Store, draft: Draft) -> impl IntoView {
             <strong>"Draft"</strong>
             <span title=move || draft.saved_ms.get().map(clock::utc)>{parent} {saved}</span>
             {move || unsaved().then(|| view! { <span class="tag warn" data-testid="unsaved">"not saved: too large for this browser"</span> })}
-            {move || behind().map(|text| view! { <span class="tag warn">{text}</span> <button type="button" class="link" data-testid="start-from-it" on:click=move |_| draft.discard(store)>"Start from it"</button> })}
+            {move || behind().map(|text| view! { <span class="tag warn">{text}</span> <button type="button" class="link" data-testid="start-from-it" on:click=move |_| draft.discard(store)>"Start over from it"</button> })}
             <span class="grow"></span>
             {move || kept().then(|| view! { <button type="button" class="link" data-testid="discard" on:click=move |_| draft.discard(store)>"Discard"</button> })}
             <span>"JSON, " {lines}</span>

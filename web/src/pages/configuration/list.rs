@@ -7,8 +7,8 @@ use crate::pure::event::Mark;
 use crate::pure::rollout::{self, Step};
 use crate::pure::{clock, format};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::VersionSummary;
+use leptos::prelude::*;
 
 /// The list; two can be chosen to compare.
 #[component]
@@ -32,28 +32,16 @@ pub fn List(store: Store, page: View) -> impl IntoView {
                     {move || if comparing.get() { "Done" } else { "Compare two" }}
                 </button>
             </div>
-            {move || comparing.get().then(|| view! { <p class="list-note">"Choose what the shown version is compared with."</p> })}
+            {move || comparing.get().then(|| view! { <p class="list-note">"Choose a version to compare with."</p> })}
             <ul>{rows}</ul>
         </section>
     }
 }
 
-/// Nodes that run a version, of those that hold a seat.
-fn on(store: Store, number: u64) -> (usize, usize) {
-    store.nodes.with(|n| {
-        let nodes = n.value.as_deref().unwrap_or_default();
-        let seated = || nodes.iter().filter(|n| n.holds_seat);
-        (
-            seated()
-                .filter(|n| n.applied_version == Some(number))
-                .count(),
-            seated().count(),
-        )
-    })
-}
-
 fn state(store: Store, number: u64, newest: bool) -> (Mark, String) {
-    let (running, all) = on(store, number);
+    let (running, all) = store
+        .nodes
+        .with(|n| rollout::on(n.value.as_deref().unwrap_or_default(), number));
     let refused: Vec<String> = store.nodes.with(|n| {
         let nodes = n.value.iter().flatten();
         let refused = nodes
@@ -69,15 +57,12 @@ fn state(store: Store, number: u64, newest: bool) -> (Mark, String) {
         };
         return (Mark::Refused, format!("refused by {first}{more}"));
     }
-    let publishing = newest
-        && store.newest.with(|n| {
-            let newest = n.value.as_ref().and_then(Option::as_ref);
-            newest.is_some_and(|n| n.number == number && rollout::is_running(&n.rollout))
-        });
-    let on = format::of(running as u64, all as u64);
+    let now = store.rollout().filter(|(version, _)| *version == number);
+    let publishing = now.is_some_and(|(_, progress)| rollout::is_running(&progress));
+    let on = format::of(running.into(), all.into());
     match (publishing, newest, running) {
         (true, ..) => (Mark::Applying, format!("publishing, {on}")),
-        (_, true, _) if all == 0 => (Mark::Pending, "no node yet".to_owned()),
+        (_, true, _) if all == 0 => (Mark::Pending, "no nodes yet".to_owned()),
         (_, true, _) => (Mark::Applied, format!("on {on}")),
         (_, _, 0) => (Mark::Applied, "replaced".to_owned()),
         _ => (Mark::Held, format!("still on {on}")),

@@ -22,8 +22,8 @@ use crate::pure::route::{self, Page};
 use crate::ui::cell;
 use crate::ui::empty::Empty;
 use crate::ui::frame::{Head, HeadTabs};
-use crate::view::prelude::*;
 use krakend_api::{Node, VersionList, VersionSummary};
+use leptos::prelude::*;
 
 /// The links to the three parts.
 pub fn tabs(store: Store, current: usize) -> AnyView {
@@ -132,9 +132,9 @@ pub fn Versions(store: Store) -> impl IntoView {
                     <list::List store page />
                     <div class="rest">
                         {move || if absent.get() {
-                            view! { <div class="cell" data-testid="absent">{why}</div> }
+                            view! { <div class="cell" data-testid="absent">{why}</div> }.into_any()
                         } else {
-                            view! { <progress::Progress store page /> <compare::Compare store page /> }
+                            view! { <progress::Progress store page /> <compare::Compare store page /> }.into_any()
                         }}
                     </div>
                 </div>
@@ -172,12 +172,12 @@ fn older(
 
 fn nothing() -> impl IntoView {
     view! {
-        <Empty title="No version yet" text="Nodes answer 503 until a configuration is published, or serve the file that they have. Any KrakenD configuration of version 3 will do."
+        <Empty title="No version yet" text="Until a configuration is published, nodes answer 503 or serve their own file. Any KrakenD configuration of version 3 works."
             command="krakend-cluster-manager config publish krakend.json -m 'First version'"
             steps=vec![
-                ("It is checked as a gateway would", view! { "Line and column for each finding. " <a href="/configuration/editor">"Open the editor"</a> }.into_any()),
-                ("Every node takes it", "A new gateway starts beside the old one and takes over; no request is lost.".into_any()),
-                ("It stays", "Versions are immutable: roll back to any of them.".into_any()),
+                ("It is checked as a gateway would", view! { "Each finding has its line and column. " <a href="/configuration/editor">"Open the editor"</a> }.into_any()),
+                ("Every node applies it", "A new gateway starts and takes over; no requests are lost.".into_any()),
+                ("It is kept", "Versions never change: roll back to any of them.".into_any()),
             ] />
     }
 }

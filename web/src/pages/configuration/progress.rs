@@ -4,10 +4,11 @@ use super::View;
 use crate::data::store::Store;
 use crate::pages::nodes::row;
 use crate::pure::rollout::{self, Step};
+use crate::pure::state;
 use crate::pure::{clock, format};
-use crate::ui::mark::{self, MarkIcon};
-use crate::view::prelude::*;
+use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, NodeState};
+use leptos::prelude::*;
 
 const SHOWN: usize = 24;
 const TRACK: f64 = 600.0;
@@ -23,12 +24,12 @@ pub fn Progress(store: Store, page: View) -> impl IntoView {
         newest.get().then(|| {
             store.newest.with(|n| {
                 n.value.as_ref().and_then(Option::as_ref).map(|n| {
-                    let running = rollout::is_running(&n.rollout);
+                    let p = store.rollout().map_or_else(|| n.rollout.clone(), |(_, now)| now);
+                    let running = rollout::is_running(&p);
                     let published = clock::parse(&n.published_at);
-                    let p = n.rollout.clone();
                     let title = if running { format!("Publishing v{}", n.number) } else { format!("Published v{}", n.number) };
                     let text = if p.total == 0 {
-                        "no node holds a seat".to_owned()
+                        "no nodes yet".to_owned()
                     } else {
                         rollout::parts_text(&p)
                     };
@@ -78,9 +79,9 @@ fn nodes(store: Store, number: u64, published: Option<i64>) -> impl IntoView {
                 .value
                 .iter()
                 .flatten()
-                .filter(|n| n.holds_seat && n.desired_version == Some(number))
+                .filter(|n| n.desired_version == Some(number) && n.state != NodeState::Removed)
                 .collect();
-            crate::pure::order::sort_by(&mut seated, |a, b| {
+            seated.sort_by(|a, b| {
                 let rank = |n: &krakend_api::Node| order(rollout::step(n));
                 rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name))
             });
@@ -88,7 +89,7 @@ fn nodes(store: Store, number: u64, published: Option<i64>) -> impl IntoView {
             let rows = seated.into_iter().take(SHOWN).map(|n| line(store, n, published)).collect_view();
             view! {
                 <ul class="publish-nodes">{rows}</ul>
-                {(more > 0).then(|| view! { <p class="calm">"and " {format::integer(more as u64)} " more: " <a href="/nodes?configuration=behind">"those behind"</a></p> })}
+                {(more > 0).then(|| view! { <p class="calm">"and " {format::integer(more as u64)} " more: " <a href="/nodes?configuration=behind">"show nodes behind"</a></p> })}
             }
         })
     }
@@ -109,7 +110,7 @@ fn line(store: Store, node: &Node, published: Option<i64>) -> impl IntoView + us
     let silent = node.state != NodeState::Active && step != Step::Applied;
     let word = match (step, silent) {
         (Step::Applied, _) => String::new(),
-        (_, true) => format!("held, {}", mark::of_node(node.state).1),
+        (_, true) => format!("pending, {}", state::of_node(node.state).1),
         (step, false) => step.word().to_owned(),
     };
     let mark = if silent {

@@ -1,16 +1,18 @@
 //! Publishing the draft.
 
 use super::check::{Against, found};
-use super::compare::Changes;
+use super::compare::{self, Changes};
 use super::editor::Draft;
 use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{Act, Ask, Remote, Store};
-use crate::pure::{clock, format, route};
+use crate::pure::{clock, format, rollout, route};
 use crate::ui::button::{Action, act, ask};
 use crate::ui::dialog::Dialog;
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::{Node, Published, Role};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
 use std::sync::Arc;
 use wasm_bindgen::JsCast;
 
@@ -25,15 +27,15 @@ pub fn Message(store: Store) -> impl IntoView {
         <section class="cell">
             <label class="strong" for=MESSAGE>"Message"</label>
             <textarea class="message" id=MESSAGE data-testid="publish-message" rows="3" maxlength=MESSAGE_LIMIT placeholder="What changes, and why"></textarea>
-            <p class="note">"It goes to " {nodes} " at once. A node whose gateway refuses it keeps what it has."</p>
+            <p class="note">"Goes to " {nodes} " immediately. Nodes whose gateway refuses it keep their current version."</p>
         </section>
     }
 }
 
 /// How many a publication goes to.
 fn concerned(store: Store) -> String {
-    let seated = |n: &Remote<Vec<Node>>| n.value.iter().flatten().filter(|n| n.holds_seat).count();
-    format::nodes(u32::try_from(store.nodes.with(seated)).unwrap_or(u32::MAX))
+    let all = |n: &Remote<Vec<Node>>| rollout::on(n.value.as_deref().unwrap_or_default(), 0).1;
+    format::nodes(store.nodes.with(all))
 }
 
 fn message() -> String {
@@ -54,29 +56,57 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
             .checked
             .with(|c| c.as_ref().map(|c| draft.text.with(|t| c.passes(t))));
         match passes {
-            None => Some("Check it first.".to_owned()),
-            Some(false) => Some("The text has errors, or has changed since the check.".to_owned()),
+            None => Some("Run the check first.".to_owned()),
+            Some(false) => Some("Fix the errors, or check the changed text again.".to_owned()),
             Some(true) => None,
         }
     });
     let run = move || {
-        let parent = draft.parent.get_untracked();
-        let next = parent.as_ref().map_or(1, |p| p.0 + 1);
-        let nodes = concerned(store);
-        ask(store, Ask {
-            title: format!("Publish v{next}?"),
-            consequence: vec![(format!("It goes to {nodes} of {} at once.", store.fleet_name.get_untracked()), "Each starts a new gateway beside the old one and switches; no request is lost.".to_owned())],
-            typed: None,
-            safe: "Not yet".to_owned(),
-            danger: format!("Publish v{next}"),
-            dangerous: false,
-            run: publish(store, draft),
+        spawn_local(async move {
+            let removed = removed(store, draft).await;
+            // The page may be gone by now.
+            let Some(parent) = draft.parent.try_get_untracked() else {
+                return;
+            };
+            let next = parent.map_or(1, |p| p.0 + 1);
+            let (nodes, fleet) = (
+                untrack(|| concerned(store)),
+                store.fleet_name.get_untracked(),
+            );
+            let dangerous = removed.is_some();
+            let goes = (
+                format!("Goes to {nodes} of {fleet} immediately."),
+                "Each node starts a new gateway, then switches over. No requests are lost."
+                    .to_owned(),
+            );
+            ask(
+                store,
+                Ask {
+                    title: format!("Publish v{next}?"),
+                    consequence: removed.into_iter().chain([goes]).collect(),
+                    typed: None,
+                    safe: "Cancel".to_owned(),
+                    danger: format!("Publish v{next}"),
+                    dangerous,
+                    run: publish(store, draft),
+                },
+            );
         });
     };
     view! {
-        <Action store label=Signal::stored("Publish".to_owned()) need=Role::Operator class="primary" blocked testid="publish" run />
+        <Action store label="Publish" need=Role::Operator class="primary" blocked testid="publish" run />
         <Stale store draft />
     }
+}
+
+/// What the draft takes away from the fleet.
+async fn removed(store: Store, draft: Draft) -> Option<(String, String)> {
+    let (parent, _) = draft.parent.get_untracked()?;
+    let fleet = store.fleet_name.get_untracked();
+    let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));
+    let text = draft.text.get_untracked();
+    let diff = api::write(Method::POST, &path, Some(&text), &[]).await;
+    compare::removed(&fleet, diff.and_then(|answer| api::parse(&answer))).await
 }
 
 /// Somebody else published since the draft began: who, what, and the way on.
@@ -108,12 +138,12 @@ fn Stale(store: Store, draft: Draft) -> impl IntoView {
             <details><summary>"Line by line"</summary><pre class="quote">{problem.diff}</pre></details>
             <Against store draft parent=number />
             <div class="dialog-foot">
-                <button type="button" class="button" autofocus on:click=move |_| open.set(false)>"Back to the draft"</button>
-                <button type="button" class="button danger filled" data-testid="keep-mine" on:click=keep>"Keep my text on top of " {name}</button>
+                <button type="button" class="button" autofocus on:click=move |_| open.set(false)>"Back to my draft"</button>
+                <button type="button" class="button danger filled" data-testid="keep-mine" on:click=keep>"Publish mine on top of " {name}</button>
             </div>
         })
     };
-    view! { <Dialog open title="Another version came first" wide=true>{body}</Dialog> }
+    view! { <Dialog open title="A newer version exists" wide=true>{body}</Dialog> }
 }
 
 fn publish(store: Store, draft: Draft) -> Act {
@@ -131,13 +161,13 @@ fn publish(store: Store, draft: Draft) -> Act {
                 Some(etag) => ("If-Match", etag.as_str()),
                 None => ("If-None-Match", "*"),
             };
-            match api::write("POST", &path, Some(&text), &[header]).await {
+            match api::write(Method::POST, &path, Some(&text), &[header]).await {
                 Ok(answer) => {
                     let published: Published = api::parse(&answer)?;
                     draft.forget(store);
                     navigation::go(store, "/configuration");
                     Ok(match published.unchanged {
-                        true => format!("v{} has this content already.", published.number),
+                        true => format!("v{} already has this content.", published.number),
                         false => format!("v{} is published.", published.number),
                     })
                 }

@@ -4,10 +4,12 @@ use super::View;
 use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{Act, Ask, Store};
-use crate::pure::{format, json, route};
+use crate::pure::{format, route};
 use crate::ui::button::{Action, ask};
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::{Published, Role, VersionSummary};
+use leptos::prelude::*;
+use serde_json::json;
 use std::sync::Arc;
 
 /// Rolls back to the shown version, or, from the newest, to the last that served well.
@@ -34,7 +36,7 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
         target
             .get()
             .is_none()
-            .then(|| "No other version is known to have served well.".to_owned())
+            .then(|| "No earlier version is known to work.".to_owned())
     });
     let run = move || {
         let (Some(to), Some(newest)) = (target.get_untracked(), newest()) else {
@@ -47,16 +49,12 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
         });
         let number = to.number;
         let message = format!("Roll back to v{number}");
-        let body = json::object(&[
-            ("to", number.to_string()),
-            ("message", json::string(&message)),
-            ("parent", json::string(&newest.digest)),
-        ]);
+        let body = json!({ "to": number, "message": message, "parent": newest.digest }).to_string();
         let act: Act = Arc::new(move || {
             let (fleet, body) = (fleet.clone(), body.clone());
             Box::pin(async move {
                 let path = format!("/v1/fleets/{}/rollback", route::encode(&fleet));
-                let answer = api::write("POST", &path, Some(&body), &[]).await?;
+                let answer = api::write(Method::POST, &path, Some(&body), &[]).await?;
                 let published: Published = api::parse(&answer)?;
                 navigation::go(store, "/configuration");
                 Ok(match published.unchanged {
@@ -72,12 +70,12 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
                 consequence: vec![
                     (
                         format!(
-                            "The content of v{} becomes v{} and goes to {} at once.",
+                            "v{} is published again as v{} and goes to {} immediately.",
                             to.number,
                             newest.number + 1,
                             format::nodes(nodes)
                         ),
-                        "No request is lost; versions in between stay.".to_owned(),
+                        "No requests are lost. Versions in between are kept.".to_owned(),
                     ),
                     (
                         String::new(),

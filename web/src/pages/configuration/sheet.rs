@@ -8,8 +8,8 @@ use super::editor::Draft;
 use crate::data::store::Store;
 use crate::pure::lines;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::Finding;
+use leptos::prelude::*;
 
 const LINE_PX: usize = 20;
 /// Numbers are written for so many lines at once, so that a new line draws none of them anew.
@@ -99,12 +99,12 @@ fn here(draft: Draft, marks: Marks) -> Option<String> {
 /// Beside the number of a line.
 fn sign(_: &str, finding: &Finding) -> AnyView {
     let (class, mark, _) = check::grade(finding);
-    view! { <p class=class><MarkIcon mark /></p> }
+    view! { <p class=class><MarkIcon mark /></p> }.into_any()
 }
 
 /// Below the thing that is wrong, and after the end of its line.
 fn sentence(text: &str, finding: &Finding) -> AnyView {
     let (class, _, word) = check::grade(finding);
     let [before, thing, after] = lines::around(text, finding).map(str::to_owned);
-    view! { <p class=class><span>{before} <u>{thing}</u> {after}</span> <strong>{word}</strong> <span>{finding.message.clone()}</span></p> }
+    view! { <p class=class><span>{before} <u>{thing}</u> {after}</span> <strong>{word}</strong> <span>{finding.message.clone()}</span></p> }.into_any()
 }

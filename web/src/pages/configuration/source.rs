@@ -4,21 +4,27 @@ use super::View;
 use crate::data::api::{self, Failure};
 use crate::data::browser;
 use crate::data::store::{Remote, Store};
-use crate::pure::{json, route};
+use crate::pure::route;
 use crate::ui::cell;
-use crate::view::prelude::*;
+use krakend_api::Version;
+use leptos::prelude::*;
 use leptos::task::spawn_local;
 
-/// The document of a version, indented, with its numbers and keys as they were published.
+/// The document of a version, indented, its keys in the order in which they were published.
 pub async fn read(fleet: &str, number: u64) -> Result<String, Failure> {
     let path = format!(
         "/v1/fleets/{}/versions/{number}?consistency=stale",
         route::encode(fleet)
     );
-    let text = api::get_text(&path).await?;
-    json::member(&text, "document")
-        .map(json::indented)
-        .ok_or(Failure::Unreadable)
+    let version: Version = api::get(&path).await?;
+    serde_json::to_string_pretty(&version.document).map_err(|_| Failure::Unreadable)
+}
+
+/// The same document with a line for each value; what is no JSON stays as it is.
+pub fn indented(text: &str) -> String {
+    let value = serde_json::from_str::<serde_json::Value>(text);
+    let pretty = value.and_then(|value| serde_json::to_string_pretty(&value));
+    pretty.unwrap_or_else(|_| text.to_owned())
 }
 
 /// Keeps the shown version as a file.

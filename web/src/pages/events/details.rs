@@ -8,8 +8,8 @@ use crate::pure::{clock, format, route, trail};
 use crate::ui::button::Download;
 use crate::ui::icon::{Icon, IconView};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::{AuditRecord, AuditVerification, Role};
+use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// Beside the list.
@@ -84,8 +84,8 @@ fn written(store: Store, page: View, r: AuditRecord) -> impl IntoView {
             {(!r.request.is_empty()).then(|| view! { <div><dt>"Request"</dt><dd><code title=r.request.clone()>{r.request.clone()}</code></dd></div> })}
             {r.idempotency_key.clone().map(|key| view! { <div><dt>"Idempotency key"</dt><dd><code title=key.clone()>{key.clone()}</code></dd></div> })}
         </dl>
-        {changed.then(|| view! { <h3>"Before and after"</h3> <div class="before-after">{line(r.before.clone(), "old", "\u{2212}")} {line(r.after.clone(), "new", "+")}</div> })}
-        <h3>"Chain"</h3>
+        {changed.then(|| view! { <h3>"Changes"</h3> <div class="before-after">{line(r.before.clone(), "old", "\u{2212}")} {line(r.after.clone(), "new", "+")}</div> })}
+        <h3>"Hash chain"</h3>
         <dl class="pairs">
             <div><dt>"Previous"</dt><dd><code title=r.previous_hash.clone()>{hash(&r.previous_hash)}</code></dd></div>
             <div><dt>"This entry"</dt><dd><code title=r.hash.clone()>{hash(&r.hash)}</code></dd></div>

@@ -13,15 +13,15 @@ use crate::data::past;
 use crate::data::resource;
 use crate::data::store::{Remote, Store};
 use crate::pure::event::{self, Mark};
-use crate::pure::host::lower;
 use crate::pure::trail::{self, Filter, Row, Tab};
 use crate::pure::{clock, format, route};
 use crate::ui::cell;
 use crate::ui::control::{Choice, SearchField};
 use crate::ui::frame::{Head, HeadTabs};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
+use crate::ui::reader::Reader;
 use krakend_api::EventList;
+use leptos::prelude::*;
 use std::sync::Arc;
 
 const PAGE: usize = 100;
@@ -39,6 +39,7 @@ const TABS: [(&str, Tab); 3] = [
 pub struct View {
     filter: Memo<Filter>,
     rows: Memo<Vec<Row>>,
+    reader: Reader,
     shown: RwSignal<usize>,
     /// Index and position of the row whose details are open.
     open: RwSignal<Option<(u64, u32)>>,
@@ -62,7 +63,7 @@ pub fn Events(store: Store) -> impl IntoView {
                 .iter()
                 .find(|(word, _)| p.get("tab").unwrap_or_default() == *word)
                 .map_or(Tab::All, |(_, tab)| *tab),
-            text: lower(p.get("q").unwrap_or_default()),
+            text: p.get("q").unwrap_or_default().to_lowercase(),
             kind: p.get("kind").map(str::to_owned),
             who: p.get("who").map(str::to_owned),
             since_ms: p
@@ -71,16 +72,29 @@ pub fn Events(store: Store) -> impl IntoView {
                 .map(|days| store.now_ms() - days * DAY_MS),
         })
     });
-    let rows = Memo::new(move |_| {
+    let reader = Reader::new();
+    let found = Memo::new(move |_| {
         let records = trail.records();
         events.with(|e| {
             let events = e.value.as_ref().map(|e| e.events.as_slice());
             filter.with(|f| trail::rows(events.unwrap_or_default(), &records, f))
         })
     });
+    // New rows come in above: not while somebody reads below.
+    let rows = Memo::new(move |before: Option<&(Filter, Vec<Row>)>| {
+        let (filter, mut rows) = (filter.get(), found.get());
+        let key = |row: &Row| (row.index, row.position);
+        let same = before.filter(|(of, _)| *of == filter && reader.is_busy());
+        if let Some(first) = same.and_then(|(_, rows)| rows.first().map(key)) {
+            rows.retain(|row| key(row) <= first);
+        }
+        (filter, rows)
+    });
+    let rows = Memo::new(move |_| rows.with(|(_, rows)| rows.clone()));
     let page = View {
         filter,
         rows,
+        reader,
         shown: RwSignal::new(PAGE),
         open: RwSignal::new(None),
         events,
@@ -129,7 +143,7 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
                 .iter()
                 .flat_map(|a| a.records.iter().map(|r| r.actor.name.clone()))
                 .collect();
-            crate::pure::order::sort_texts(&mut names);
+            names.sort();
             names.dedup();
             std::iter::once((String::new(), "anyone".to_owned()))
                 .chain(names.into_iter().map(|n| (n.clone(), n)))
@@ -137,7 +151,7 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
         })
     });
     let days: Vec<(String, String)> = [
-        ("", "all kept"),
+        ("", "any time"),
         ("1", "last day"),
         ("7", "last 7 days"),
         ("30", "last 30 days"),
@@ -158,10 +172,10 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
             <Choice label="Who" choices=people chosen=of("who") choose=move |w: String| navigation::change(store, &[("who", &w)]) />
             <Choice label="When" choices=Signal::stored(days) chosen=of("days") choose=move |d: String| navigation::change(store, &[("days", &d)]) />
             <span class="grow"></span>
-            {move || if store.is_stale() {
-                view! { <span class="tag warn"><MarkIcon mark=Mark::Reconnecting /> "not following"</span> }
+            {move || if store.is_stale() || page.reader.is_busy() {
+                view! { <span class="tag warn"><MarkIcon mark=Mark::Reconnecting /> "paused"</span> }
             } else {
-                view! { <span class="tag"><MarkIcon mark=Mark::Live /> "following"</span> }
+                view! { <span class="tag"><MarkIcon mark=Mark::Live /> "live"</span> }
             }}
         </div>
     }
@@ -171,27 +185,28 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
 fn List(store: Store, page: View) -> impl IntoView {
     let total = move || page.rows.with(Vec::len);
     let rows = move || {
-        page.rows.with(|rows| {
-            rows.iter()
-                .take(page.shown.get())
-                .map(|r| row(store, page, r))
-                .collect_view()
-        })
+        let shown = page.shown.get();
+        page.rows
+            .with(|rows| rows.iter().take(shown).cloned().collect::<Vec<_>>())
     };
+    // The record of a write may come after its event.
+    let key = |row: &Row| (row.index, row.position, row.record.is_some());
     view! {
         <div class="events-list">
             {move || unread(page).map(|why| view! { <div class="cell">{why}</div> })}
-            <table class="table events-table" data-testid="events">
+            <table class="table events-table" data-testid="events"
+                on:pointerenter=move |_| page.reader.points(true) on:pointerleave=move |_| page.reader.points(false)
+                on:focusin=move |_| page.reader.focuses(true) on:focusout=move |_| page.reader.focuses(false)>
                 <thead><tr><th class="c-time" scope="col">{format!("Time, {}", browser::zone_name())}</th><th scope="col">"Event"</th><th class="c-kind" scope="col">"Kind"</th><th class="c-by" scope="col">"By"</th><th class="number c-index" scope="col">"Log index"</th></tr></thead>
-                <tbody>{rows}</tbody>
+                <tbody><For each=rows key let(found)>{row(store, page, &found)}</For></tbody>
             </table>
             <p class="cell more-rows">{move || {
                 let (shown, all) = (page.shown.get(), total());
                 let more = if page.trail.rest().is_some() { " or more" } else { "" };
                 match all {
                     0 if unread(page).is_some() => String::new(),
-                    0 => "Nothing matches.".to_owned(),
-                    all => format!("{}{more} that match ", format::of(shown.min(all) as u64, all as u64)),
+                    0 => "No matching events.".to_owned(),
+                    all => format!("{}{more} matching events ", format::of(shown.min(all) as u64, all as u64)),
                 }
             }}
             {move || (total() > page.shown.get()).then(|| view! { <button type="button" class="link" data-testid="load-older" on:click=move |_| page.shown.update(|s| *s += PAGE)>"Load older"</button> })}</p>
@@ -230,13 +245,13 @@ fn row(store: Store, page: View, row: &Row) -> impl IntoView + use<> {
         page.open
             .update(|o| *o = if *o == Some(key) { None } else { Some(key) })
     };
-    let audit = row.kind == "audit";
+    let audited = row.record.is_some();
     view! {
         <tr class:selected=move || page.open.get() == Some(key) data-testid="event-row">
             <td class="c-time"><time title=clock::utc(row.at_ms)>{time}</time></td>
             <td class="wide"><MarkIcon mark=row.mark /> <button type="button" class="row-link" aria-expanded=move || (page.open.get() == Some(key)).to_string() on:click=toggle>{row.text.clone()}</button></td>
             <td class="c-kind">{row.kind}</td>
-            <td class="c-by" class:strong=audit>{row.by.clone()}</td>
+            <td class="c-by" class:strong=audited>{row.by.clone()}</td>
             <td class="number c-index">{format::integer(row.index)}</td>
         </tr>
     }

@@ -1,12 +1,13 @@
 //! The audit trail: the newest records follow the group, older ones are searched by the managers and read as the reader comes to them.
 
 use super::View;
-use crate::data::api::{self, Failure};
+use crate::data::api;
 use crate::data::store::{Remote, Store};
 use crate::pure::trail::{Filter, Tab};
 use crate::pure::{clock, route};
-use crate::view::prelude::*;
 use krakend_api::{AuditList, AuditRecord};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
 
 /// What was read of it.
 #[derive(Clone, Copy)]
@@ -70,27 +71,26 @@ pub fn read_on(store: Store, page: View) {
             return;
         }
         asked.update_value(|a| a.clone_from(&path));
-        let asking = path.clone();
-        let then = move |answer: Result<String, Failure>| {
+        spawn_local(async move {
+            let answer = api::get::<AuditList>(&path).await;
             // Another filter may hold by now, or another page.
             if asked.try_update_value(|a| *a == path) != Some(true) {
                 return;
             }
-            match answer.and_then(|text| api::parse(&text)) {
+            match answer {
                 Ok(more) => page.trail.add(more),
                 Err(failure) => {
                     asked.update_value(String::clear);
                     store.say(failure.text(), true);
                 }
             }
-        };
-        api::ask(asking, Box::new(then));
+        });
     });
 }
 
 /// Of the records below an index that fit; empty where the filter wants none.
 fn address(filter: &Filter, below: u64) -> String {
-    if filter.tab == Tab::Events || filter.kind.as_ref().is_some_and(|k| k != "audit") {
+    if filter.tab == Tab::Events || (filter.tab == Tab::All && filter.kind.is_some()) {
         return String::new();
     }
     let since = filter.since_ms.map(clock::rfc3339).unwrap_or_default();

@@ -4,23 +4,24 @@ mod seats;
 
 use crate::data::api;
 use crate::data::store::{Act, Ask, Store};
-use crate::pages::nodes::row;
 use crate::pure::event::Mark;
-use crate::pure::host::fixed;
 use crate::pure::nodes::shortest_lease;
 use crate::pure::room::{self, Placed};
+use crate::pure::state;
 use crate::pure::timeline::{self, Life};
-use crate::pure::{clock, format, json};
+use crate::pure::{clock, format, token};
 use crate::ui::button::{Action, ask};
 use crate::ui::cell;
 use crate::ui::chart::at_width;
 use crate::ui::dialog::Dialog;
 use crate::ui::frame::Head;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::{License, LicenseState, NodeState, Role};
 use leptos::html::Textarea;
+use leptos::prelude::*;
 use leptos::task::spawn_local;
+use serde_json::json;
 use std::sync::Arc;
 
 const SEATS_SHOWN: usize = 40;
@@ -45,14 +46,14 @@ pub fn Licence(store: Store) -> impl IntoView {
         store
             .license
             .with(|l| l.value.as_ref().is_some_and(|l| l.subscriber.is_none()))
-            .then(|| "None is installed.".to_owned())
+            .then(|| "No licence is installed.".to_owned())
     });
     let remove = move || {
         let run: Act = Arc::new(|| {
             Box::pin(async {
-                api::write("DELETE", "/v1/license", None, &[])
+                api::write(Method::DELETE, "/v1/license", None, &[])
                     .await
-                    .map(|_| "The licence is removed.".to_owned())
+                    .map(|_| "Licence removed.".to_owned())
             })
         });
         let (free, used) = store.license.with_untracked(|l| {
@@ -65,9 +66,13 @@ pub fn Licence(store: Store) -> impl IntoView {
             Ask {
                 title: "Remove the licence?".to_owned(),
                 consequence: vec![(
-                    format!("The free limits of {} hold at once.", format::nodes(free)),
                     format!(
-                        "{used} run now: nobody is unseated, but no new node is let in beyond the limit. Traffic does not stop."
+                        "The free limit of {} applies immediately.",
+                        format::nodes(free)
+                    ),
+                    format!(
+                        "{} in use: running nodes keep their seats, but no new ones can join above the limit. Traffic is not affected.",
+                        format::count(used.into(), "seat")
                     ),
                 )],
                 typed: Some("remove".to_owned()),
@@ -79,8 +84,8 @@ pub fn Licence(store: Store) -> impl IntoView {
         );
     };
     let actions = view! {
-        <Action store label=Signal::stored("Remove".to_owned()) need=Role::Admin class="danger hide-phone" blocked=none testid="remove-licence" run=remove />
-        <Action store label=Signal::stored("Install licence".to_owned()) need=Role::Admin class="primary" testid="install-licence" run=move || installing.set(true) />
+        <Action store label="Remove" need=Role::Admin class="danger hide-phone" blocked=none testid="remove-licence" run=remove />
+        <Action store label="Install licence" need=Role::Admin class="primary" testid="install-licence" run=move || installing.set(true) />
     }
     .into_any();
     view! {
@@ -98,49 +103,57 @@ fn verdict(store: Store, l: &License) -> (Mark, String, String) {
             .map(|at| store.zone().day(at, store.now_ms()))
             .unwrap_or_default()
     };
-    let free = format!("the free limits of {}", format::nodes(l.free_max_nodes));
-    let never = "Traffic does not stop in any of these states.";
+    let free = format!("the free limit of {}", format::nodes(l.free_max_nodes));
+    let never = "Traffic is never interrupted.";
     let then = format!(
-        "Then grace until {} with all limits unchanged, then {free}. {never}",
+        "Then a grace period until {} with unchanged limits, then {free}. {never}",
         day(&l.grace_ends_at)
     );
     match (l.state, l.days_left) {
         (LicenseState::Free, _) if l.subscriber.is_some() => (
             Mark::Unreachable,
-            format!("It is over: {free} hold."),
+            format!("Expired: {free} applies."),
             never.to_owned(),
         ),
         (LicenseState::Free, _) => (
             Mark::Pending,
-            format!("No licence: up to {} run.", format::nodes(l.free_max_nodes)),
-            "A licence raises the number of nodes. Traffic is never limited.".to_owned(),
+            format!("No licence: up to {}.", format::nodes(l.free_max_nodes)),
+            "A licence allows more nodes. Traffic is never limited.".to_owned(),
         ),
         (LicenseState::Grace, _) => (
             Mark::Expiring,
-            format!("In grace until {}.", day(&l.grace_ends_at)),
-            format!("All limits are unchanged until then, then {free}. {never}"),
+            format!("Grace period until {}.", day(&l.grace_ends_at)),
+            format!("Limits are unchanged until then, then {free}. {never}"),
         ),
         (LicenseState::Expiring, Some(days)) => (
             Mark::Expiring,
-            format!("Expires in {days} days, on {}.", day(&l.expires_at)),
+            format!("Expires in {}, on {}.", days_text(days), day(&l.expires_at)),
             then,
         ),
         (_, Some(days)) => (
             Mark::Applied,
-            format!("Valid for {days} days, until {}.", day(&l.expires_at)),
+            format!(
+                "Valid for {}, until {}.",
+                days_text(days),
+                day(&l.expires_at)
+            ),
             then,
         ),
         (_, None) => (
             Mark::Applied,
-            "Valid, without an end.".to_owned(),
+            "Valid, never expires.".to_owned(),
             never.to_owned(),
         ),
     }
 }
 
+fn days_text(days: i64) -> String {
+    format::count(days.unsigned_abs(), "day")
+}
+
 fn page(store: Store, l: &License) -> impl IntoView + use<> {
     let (mark, title, text) = verdict(store, l);
-    let over = (l.over_by > 0).then(|| view! { <p><strong>{format!("Over by {}:", l.over_by)}</strong> " nobody is unseated, and no new node is let in."</p> });
+    let over = (l.over_by > 0).then(|| view! { <p><strong>{format!("{} over the limit:", format::nodes(l.over_by))}</strong> " running nodes keep their seats, but no new ones can join."</p> });
     let line = timeline::life(l, store.now_ms());
     let line = line.map(|it| at_width(move |width| life(store, &it, width)));
     let expiring = matches!(l.state, LicenseState::Expiring);
@@ -192,7 +205,7 @@ fn life(store: Store, life: &Life, w: f64) -> AnyView {
         .collect_view();
     let label = today.min(w - 26.0).max(26.0);
     view! {
-        <svg class="life-line" viewBox=format!("0 0 {} 98", fixed(w, 0)) role="img" aria-label="Valid, expiring, grace, free; and today">
+        <svg class="life-line" viewBox=format!("0 0 {w:.0} 98") role="img" aria-label="Valid, expiring, grace, free; and today">
             {parts} {texts("axis", "36", above)} {texts("axis", "78", below)} {texts("axis end", "94", ends)}
             <rect class="today" x=label - 25.0 y="0" width="50" height="18" rx="3" />
             <text class="today-text" x=label y="13">"today"</text>
@@ -206,7 +219,7 @@ fn claims(store: Store, l: &License) -> impl IntoView + use<> {
     let when = |text: &Option<String>| {
         text.as_deref()
             .and_then(clock::parse)
-            .map_or_else(|| "no end".to_owned(), |at| store.zone().date(at))
+            .map_or_else(|| "never".to_owned(), |at| store.zone().date(at))
     };
     let utc = |text: &Option<String>| text.as_deref().and_then(clock::parse).map(clock::utc);
     let failed: Vec<_> = l
@@ -225,7 +238,7 @@ fn claims(store: Store, l: &License) -> impl IntoView + use<> {
     let (mark, word) = match (installed, failed.is_empty()) {
         (false, _) => (Mark::Pending, "no licence"),
         (true, true) => (Mark::Applied, "signature verified"),
-        (true, false) => (Mark::Refused, "not verified everywhere"),
+        (true, false) => (Mark::Refused, "verification failed"),
     };
     let by = format!(
         "{} of {} managers",
@@ -240,16 +253,16 @@ fn claims(store: Store, l: &License) -> impl IntoView + use<> {
     let problems = failed.into_iter().map(|c| view! { <p class="note"><MarkIcon mark=Mark::Refused /> {c.manager} ": " {c.problem}</p> }).collect_view();
     view! {
         <section class="cell" aria-labelledby="claims-title">
-            <div class="cell-head"><h2 id="claims-title">"Claims"</h2> <span class="grow"></span> <span class="legend"><MarkIcon mark /> {word}</span></div>
+            <div class="cell-head"><h2 id="claims-title">"Details"</h2> <span class="grow"></span> <span class="legend"><MarkIcon mark /> {word}</span></div>
             <dl class="pairs tall">
                 <div><dt>"Subscriber and level"</dt><dd>{l.subscriber.clone().map_or_else(|| l.level.clone(), |s| format!("{s}, {}", l.level))}</dd></div>
-                <div><dt>"Maximum of running nodes"</dt><dd>{format::integer(u64::from(l.max_nodes))}</dd></div>
+                <div><dt>"Maximum nodes"</dt><dd>{format::integer(u64::from(l.max_nodes))}</dd></div>
                 {installed.then(|| view! {
-                <div><dt>"Features, for information"</dt><dd title=features.clone()>{features.clone()}</dd></div>
-                <div><dt>"Not before"</dt><dd title=utc(&l.not_before)>{if l.not_before.is_some() { when(&l.not_before) } else { "no beginning".to_owned() }}</dd></div>
+                <div><dt>"Features"</dt><dd title=features.clone()>{features.clone()}</dd></div>
+                <div><dt>"Valid from"</dt><dd title=utc(&l.not_before)>{if l.not_before.is_some() { when(&l.not_before) } else { "any time".to_owned() }}</dd></div>
                 <div><dt>"Expires"</dt><dd title=utc(&l.expires_at)>{when(&l.expires_at)}</dd></div>
-                <div><dt>"Grace ends"</dt><dd title=utc(&l.grace_ends_at)>{when(&l.grace_ends_at)}</dd></div>
-                <div><dt>"For the group"</dt><dd>{l.group.clone().unwrap_or_else(|| "any".to_owned())}</dd></div>
+                <div><dt>"Grace period ends"</dt><dd title=utc(&l.grace_ends_at)>{when(&l.grace_ends_at)}</dd></div>
+                <div><dt>"Group"</dt><dd>{l.group.clone().unwrap_or_else(|| "any".to_owned())}</dd></div>
                 {l.signed_with.clone().map(|key| view! { <div><dt>"Signed with"</dt><dd data-testid="signed-with">{key}</dd></div> })}
                 <div><dt>"Verified by"</dt><dd>{by}</dd></div>
                 {l.installed_by.clone().map(|by| view! { <div><dt>"Installed"</dt><dd title=utc(&l.installed_at)>"by " {by} ", " {when(&l.installed_at)}</dd></div> })}
@@ -267,11 +280,11 @@ fn seats(store: Store, l: &License) -> impl IntoView + use<> {
         let now = store.clock_ms.get();
         store.nodes.with(|n| {
             let mut seated: Vec<_> = n.value.iter().flatten().filter(|n| n.holds_seat).collect();
-            crate::pure::order::sort_by(&mut seated, |a, b| a.name.cmp(&b.name));
+            seated.sort_by(|a, b| a.name.cmp(&b.name));
             let more = seated.len().saturating_sub(SEATS_SHOWN);
             let free = (max.saturating_sub(used) as usize).min(SEATS_SHOWN.saturating_sub(seated.len())).min(6);
             let rows = seated.into_iter().take(SEATS_SHOWN).map(|n| {
-                let (mark, _) = row::state(n);
+                let (mark, _) = state::of(n);
                 let lease = n.lease_expires_at.as_deref().and_then(clock::parse).map(|at| format::duration(at - now));
                 let text = if n.state == NodeState::Active { lease.unwrap_or_default() } else { "seat kept".to_owned() };
                 view! { <li><MarkIcon mark /> <a href=format!("/nodes/{}", n.id)>{n.name.clone()}</a> <span class="grow"></span> <small>{text}</small></li> }
@@ -301,35 +314,34 @@ fn changes(l: &License, expiring: bool) -> impl IntoView + use<> {
         l.expires_at.as_deref().and_then(clock::parse),
         l.grace_ends_at.as_deref().and_then(clock::parse),
     ) {
-        (Some(end), Some(grace)) if grace > end => format!(
-            "{}, nothing changes for the nodes",
-            format::duration(grace - end)
-        ),
-        _ => "nothing changes for the nodes".to_owned(),
+        (Some(end), Some(grace)) if grace > end => {
+            format!("{}, no change for nodes", format::duration(grace - end))
+        }
+        _ => "no change for nodes".to_owned(),
     };
     let over = l.seats_used.saturating_sub(l.free_max_nodes);
     let free = if over > 0 {
         format!(
-            "{} stay within the free limits; {over} go on serving, without central updates and statistics",
+            "{} stay managed; the rest keeps serving, without updates or statistics",
             format::nodes(l.free_max_nodes)
         )
     } else {
         format!("up to {}", format::nodes(l.free_max_nodes))
     };
     let valid = match &l.subscriber {
-        Some(_) => format!("all limits of {} hold", l.level),
-        None => "the limits of an installed licence hold".to_owned(),
+        Some(_) => format!("the limits of {} apply", l.level),
+        None => "the limits of the licence apply".to_owned(),
     };
     view! {
         <section class="cell" aria-labelledby="changes-title">
-            <div class="cell-head"><h2 id="changes-title">"What changes when"</h2></div>
+            <div class="cell-head"><h2 id="changes-title">"Licence states"</h2></div>
             <ul class="rows states-list">
                 <li><MarkIcon mark=Mark::Active /> <b>"valid"</b> <span>{valid}</span></li>
                 <li><MarkIcon mark=Mark::Expiring /> <b class:warn=expiring>"expiring"</b> <span>"reminders at 90, 30, 15 and 7 days"</span></li>
                 <li><MarkIcon mark=Mark::Held /> <b>"grace"</b> <span>{grace}</span></li>
                 <li><MarkIcon mark=Mark::Removed /> <b>"free"</b> <span>{free}</span></li>
             </ul>
-            <p class="note">"A node that starts beyond the last seat is refused with:"</p>
+            <p class="note">"When no seat is free, new nodes are refused with:"</p>
             <pre class="quote">{REFUSAL}</pre>
         </section>
     }
@@ -351,15 +363,18 @@ fn Install(store: Store, open: RwSignal<bool>) -> impl IntoView {
     let verify = move |_| {
         let token = field
             .get_untracked()
-            .map(|f| f.value().trim().to_owned())
+            .map(|f| f.value().split_whitespace().collect::<String>())
             .unwrap_or_default();
         if token.is_empty() {
-            return wrong.set(Some("Paste the licence first.".to_owned()));
+            return wrong.set(Some("Paste the licence.".to_owned()));
+        }
+        if !token::is_complete(&token) {
+            return wrong.set(Some("Invalid licence: paste the complete text.".to_owned()));
         }
         busy.set(true);
         spawn_local(async move {
-            let body = json::object(&[("token", json::string(&token))]);
-            let answer = api::write("POST", "/v1/license/verify", Some(&body), &[]).await;
+            let body = json!({ "token": token }).to_string();
+            let answer = api::write(Method::POST, "/v1/license/verify", Some(&body), &[]).await;
             busy.set(false);
             match answer.and_then(|text| api::parse::<License>(&text)) {
                 Ok(license) => seen.set(Some((token, license))),
@@ -370,13 +385,13 @@ fn Install(store: Store, open: RwSignal<bool>) -> impl IntoView {
     let install = move |token: String| {
         busy.set(true);
         spawn_local(async move {
-            let body = json::object(&[("token", json::string(&token))]);
-            let answer = api::write("PUT", "/v1/license", Some(&body), &[]).await;
+            let body = json!({ "token": token }).to_string();
+            let answer = api::write(Method::PUT, "/v1/license", Some(&body), &[]).await;
             busy.set(false);
             match answer {
                 Ok(_) => {
                     open.set(false);
-                    store.say("The licence is installed.".to_owned(), false);
+                    store.say("Licence installed.".to_owned(), false);
                 }
                 Err(failure) => wrong.set(Some(failure.text())),
             }
@@ -386,7 +401,7 @@ fn Install(store: Store, open: RwSignal<bool>) -> impl IntoView {
         <Dialog open title="Install a licence" wide=true>
             {move || match seen.get() {
                 None => view! {
-                    <label for="licence-text">"The licence, as its issuer sent it"</label>
+                    <label for="licence-text">"Licence text"</label>
                     <textarea id="licence-text" class="message mono" data-testid="licence-text" node_ref=field rows="6" required spellcheck="false" on:input=move |_| wrong.set(None)></textarea>
                     <p class="field-note" role="alert">{move || wrong.get()}</p>
                     <div class="dialog-foot">
@@ -399,7 +414,7 @@ fn Install(store: Store, open: RwSignal<bool>) -> impl IntoView {
                     view! {
                         <p><strong>{l.subscriber.clone().unwrap_or_default()} ", " {l.level.clone()} ", " {format::nodes(l.max_nodes)} "."</strong> " " {title}</p>
                         <p>{text}</p>
-                        {(l.over_by > 0).then(|| view! { <p><strong>{format::integer(l.over_by.into())} " more nodes run than it allows:"</strong> " nobody is unseated, and no new one is let in."</p> })}
+                        {(l.over_by > 0).then(|| view! { <p><strong>{format::nodes(l.over_by)} " over its limit:"</strong> " running nodes keep their seats, but no new ones can join."</p> })}
                         <p class="field-note" role="alert">{move || wrong.get()}</p>
                         <div class="dialog-foot">
                             <button type="button" class="button" on:click=move |_| open.set(false)>"Cancel"</button>

@@ -7,7 +7,7 @@ use crate::pure::seats;
 use crate::pure::{clock, format};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 use std::sync::Arc;
 
 const DAYS: i64 = 30;
@@ -59,10 +59,10 @@ pub fn SeatsOverTime(store: Store) -> impl IntoView {
         let first = chart.with(|c| c.series[0].samples.first().map(|s| (s.from, c.to)));
         first.map(|(first, to)| {
             if first - (to - DAYS * DAY_MS) < DAY_MS {
-                "most of each day, 30 days".to_owned()
+                "daily maximum, 30 days".to_owned()
             } else {
                 let when = store.zone().moment(first, to);
-                format!("most of each day; events reach back to {when}")
+                format!("daily maximum since {when}")
             }
         })
     };

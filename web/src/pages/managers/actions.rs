@@ -3,14 +3,16 @@
 use crate::data::api::{self, Failure};
 use crate::data::browser;
 use crate::data::store::{Act, Ask, Store};
-use crate::pure::{clock, format, json, route};
+use crate::pure::{clock, format, route};
 use crate::ui::button::{Action, Download, act, ask};
 use crate::ui::command::Command;
 use crate::ui::dialog::Dialog;
 use crate::ui::icon::{Icon, IconView};
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::{LeadershipTransfer, Manager, ManagerInvitation, ManagerRole, Role};
+use leptos::prelude::*;
 use leptos::task::spawn_local;
+use serde_json::json;
 use std::sync::Arc;
 
 /// Take a snapshot, transfer leadership, add a manager.
@@ -21,13 +23,13 @@ pub fn HeadActions(store: Store) -> impl IntoView {
         let voters = store
             .status
             .with(|s| s.value.as_ref().map_or(0, |s| s.voters));
-        (voters < 2).then(|| "There is no other voter.".to_owned())
+        (voters < 2).then(|| "There is no other voter to take over.".to_owned())
     });
     let add = move || adding.set(true);
     view! {
         <Download store label="Download backup" need=Role::Admin href="/v1/snapshot" testid="snapshot" />
-        <Action store label=Signal::stored("Transfer leadership".to_owned()) need=Role::Admin class="hide-phone" blocked=alone testid="transfer" run=move || transfer(store, None) />
-        <Action store label=Signal::stored("Add manager".to_owned()) need=Role::Admin class="primary add" testid="add-manager" run=add />
+        <Action store label="Transfer leadership" need=Role::Admin class="hide-phone" blocked=alone testid="transfer" run=move || transfer(store, None) />
+        <Action store label="Add manager" need=Role::Admin class="primary add" testid="add-manager" run=add />
         <AddManager store open=adding />
     }
 }
@@ -40,25 +42,25 @@ fn transfer(store: Store, to: Option<String>) {
         .unwrap_or_default();
     let target = to
         .clone()
-        .unwrap_or_else(|| "the voter whose log reaches furthest".to_owned());
+        .unwrap_or_else(|| "the most up-to-date voter".to_owned());
     let run: Act = Arc::new(move || {
         let body = match &to {
-            Some(to) => json::object(&[("to", json::string(to))]),
+            Some(to) => json!({ "to": to }).to_string(),
             None => "{}".to_owned(),
         };
         Box::pin(async move {
-            let answer = api::write("POST", "/v1/leadership", Some(&body), &[]).await?;
+            let answer = api::write(Method::POST, "/v1/leadership", Some(&body), &[]).await?;
             let now: LeadershipTransfer = api::parse(&answer)?;
-            Ok(format!("{} leads.", now.leader_name))
+            Ok(format!("{} is the leader.", now.leader_name))
         })
     });
     ask(
         store,
         Ask {
-            title: format!("Hand leadership over to {target}?"),
+            title: format!("Transfer leadership to {target}?"),
             consequence: vec![(
-                "Writes wait for a moment and then go on.".to_owned(),
-                format!("Reads and nodes do not notice. {leader} stays a voter."),
+                "Writes pause briefly.".to_owned(),
+                format!("Reads and nodes are not affected. {leader} stays a voter."),
             )],
             typed: None,
             safe: format!("Keep {leader}"),
@@ -82,19 +84,22 @@ fn remove(store: Store, manager: &Manager) {
     ));
     let can_lose = alive.saturating_sub(left / 2 + 1);
     let bold = match can_lose {
-        0 => "After this no manager can be lost:".to_owned(),
-        1 => "After this one manager can be lost:".to_owned(),
-        n => format!("After this {n} managers can be lost:"),
+        0 => "Afterwards no manager can fail:".to_owned(),
+        n => format!("Afterwards {} can fail:", format::managers(n)),
     };
     let rest = match can_lose {
-        0 => "if one stops, nothing can be changed until it is back. Nodes go on serving.",
-        _ => "beyond that nothing can be changed until one is back. Nodes go on serving.",
+        0 => "if one does, changes are blocked until it is back. Nodes keep serving.",
+        _ => "if more do, changes are blocked until one is back. Nodes keep serving.",
     };
     let path = format!("/v1/managers/{}", route::encode(&manager.id));
     let said = format!("{name} removed.");
     let run: Act = Arc::new(move || {
         let (path, said) = (path.clone(), said.clone());
-        Box::pin(async move { api::write("DELETE", &path, None, &[]).await.map(|_| said) })
+        Box::pin(async move {
+            api::write(Method::DELETE, &path, None, &[])
+                .await
+                .map(|_| said)
+        })
     });
     ask(
         store,
@@ -111,7 +116,7 @@ fn remove(store: Store, manager: &Manager) {
                 (bold, rest.to_owned()),
                 (
                     String::new(),
-                    format!("{name} keeps its files but cannot join again under its id."),
+                    format!("{name} keeps its files but cannot rejoin with its id."),
                 ),
             ],
             typed: Some(name.clone()),
@@ -156,9 +161,13 @@ pub fn RowMenu(store: Store, manager: Manager, opened: RwSignal<Option<String>>)
         let run: Act = Arc::new(move || {
             let (path, said) = (
                 format!("/v1/managers/{}/promote", route::encode(&id)),
-                format!("{name} votes."),
+                format!("{name} is a voter."),
             );
-            Box::pin(async move { api::write("POST", &path, None, &[]).await.map(|_| said) })
+            Box::pin(async move {
+                api::write(Method::POST, &path, None, &[])
+                    .await
+                    .map(|_| said)
+            })
         });
         act(store, &run);
     };
@@ -179,10 +188,10 @@ pub fn RowMenu(store: Store, manager: Manager, opened: RwSignal<Option<String>>)
             </button>
             {move || open.get().then(|| view! {
                 <div class="menu">
-                    {(voter && !leads).then(|| view! { <Action store label=Signal::stored("Make it lead".to_owned()) need=Role::Admin class="item" testid="menu-lead" run=lead /> })}
-                    {(!voter).then(|| view! { <Action store label=Signal::stored("Let it vote".to_owned()) need=Role::Admin class="item" testid="menu-promote" run=promote /> })}
-                    <button type="button" class="button item" on:click=copy>"Copy its id"</button>
-                    <Action store label=Signal::stored("Remove\u{2026}".to_owned()) need=Role::Admin class="item danger" testid="menu-remove" run=gone />
+                    {(voter && !leads).then(|| view! { <Action store label="Make leader" need=Role::Admin class="item" testid="menu-lead" run=lead /> })}
+                    {(!voter).then(|| view! { <Action store label="Make voter" need=Role::Admin class="item" testid="menu-promote" run=promote /> })}
+                    <button type="button" class="button item" on:click=copy>"Copy id"</button>
+                    <Action store label="Remove\u{2026}" need=Role::Admin class="item danger" testid="menu-remove" run=gone />
                 </div>
             })}
         </div>
@@ -203,7 +212,7 @@ fn AddManager(store: Store, open: RwSignal<bool>) -> impl IntoView {
     let create = move |_| {
         busy.set(true);
         spawn_local(async move {
-            let answer = api::write("POST", "/v1/managers", Some("{}"), &[]).await;
+            let answer = api::write(Method::POST, "/v1/managers", Some("{}"), &[]).await;
             busy.set(false);
             match answer.and_then(|text| api::parse::<ManagerInvitation>(&text)) {
                 Ok(invitation) => made.set(Some(invitation)),
@@ -218,16 +227,16 @@ fn AddManager(store: Store, open: RwSignal<bool>) -> impl IntoView {
         let next = now + 1;
         let can_lose = next.saturating_sub(next / 2 + 1);
         format!(
-            "With {next} voters {} can be lost.",
-            format::count_word(can_lose).to_ascii_lowercase()
+            "With {next} voters, {} can fail.",
+            format::managers(can_lose)
         )
     };
     view! {
         <Dialog open title="Add a manager" wide=true>
             {move || match made.get() {
                 None => view! {
-                    <p>"It joins as a learner, takes the log over, and votes once it has caught up. " <strong>{voters}</strong></p>
-                    <p>"Its token is good once, for an hour, and gives it the group\u{2019}s secret: keep it as you keep that."</p>
+                    <p>"It joins as a learner, copies the log, and becomes a voter once it has caught up. " <strong>{voters}</strong></p>
+                    <p>"The token works once, within an hour. It gives access to the group\u{2019}s secret, so keep it safe."</p>
                     <p class="field-note" role="alert">{move || wrong.get()}</p>
                     <div class="dialog-foot">
                         <button type="button" class="button" on:click=move |_| open.set(false)>"Close"</button>
@@ -237,9 +246,9 @@ fn AddManager(store: Store, open: RwSignal<bool>) -> impl IntoView {
                 Some(it) => {
                     let until = clock::parse(&it.expires_at).map(|at| store.zone().moment(at, store.now_ms()));
                     view! {
-                        <p>"Put it into " <code>"/etc/krakend/manager-join-token"</code> " (mode 0600) on the new machine. " <strong>"It is shown this once"</strong> {until.map(|u| format!(", and good until {u}"))} "."</p>
+                        <p>"Save it as " <code>"/etc/krakend/manager-join-token"</code> " (mode 0600) on the new machine. " <strong>"Copy it now, it won\u{2019}t be shown again."</strong> {until.map(|u| format!(" Expires {u}."))}</p>
                         <div data-testid="manager-token"><Command text=it.token.clone() /></div>
-                        <p>"Then these lines into " <code>"/etc/krakend/cluster-manager.yml"</code> ", and start krakend-cluster-manager:"</p>
+                        <p>"Then add these lines to " <code>"/etc/krakend/cluster-manager.yml"</code> " and start krakend-cluster-manager:"</p>
                         <div data-testid="manager-settings"><Command text=format!("advertise: <its name or address>\njoin: [{}]", it.join.join(", ")) /></div>
                         <div class="dialog-foot"><button type="button" class="button primary" on:click=move |_| open.set(false)>"Done"</button></div>
                     }.into_any()

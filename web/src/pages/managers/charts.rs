@@ -2,12 +2,11 @@
 
 use crate::data::store::{Remote, Store};
 use crate::pure::chart::{Chart, Moment, MomentKind, Sample, Series};
-use crate::pure::host::fixed;
 use crate::pure::{clock, room, scale, timeline};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
-use crate::view::prelude::*;
 use krakend_api::{EventKind, EventList, ManagerRole, Measurements};
+use leptos::prelude::*;
 
 const DAY_MS: i64 = 86_400_000;
 const MINUTE_MS: i64 = 60_000;
@@ -85,7 +84,7 @@ fn line(m: &Measurements, class: &'static str, label: String, values: Vec<Option
     Series {
         class,
         area: label.is_empty(),
-        label: label.into(),
+        label,
         steps: false,
         samples: samples.collect(),
     }
@@ -122,7 +121,7 @@ pub fn behind(store: Store, m: &Measurements) -> Vec<Series> {
 pub fn LeadersCell(store: Store, events: RwSignal<Remote<EventList>>) -> impl IntoView {
     view! {
         <section class="cell" aria-labelledby="leaders-title">
-            <div class="cell-head"><h2 id="leaders-title">"Who led"</h2> <span class="context">"last 24 h"</span></div>
+            <div class="cell-head"><h2 id="leaders-title">"Leaders"</h2> <span class="context">"last 24 h"</span></div>
             {cell::remote(events, move |events: &EventList| lanes(store, events))}
         </section>
     }
@@ -142,13 +141,13 @@ fn lanes(store: Store, events: &EventList) -> AnyView {
     let range = (now - span, now);
     let led = timeline::leaders(&events.events, range);
     if led.is_empty() {
-        return view! { <p class="calm">"No election in this time."</p> }.into_any();
+        return view! { <p class="calm">"No elections in the last 24 h."</p> }.into_any();
     }
     let mut names: Vec<String> = store
         .managers
         .with_untracked(|m| m.value.iter().flatten().map(|m| m.name.clone()).collect());
     names.extend(led.iter().map(|l| l.0.clone()));
-    crate::pure::order::sort_texts(&mut names);
+    names.sort();
     names.dedup();
     names.truncate(7);
     let height = 26.0 * names.len() as f64 + 26.0;
@@ -186,5 +185,5 @@ fn lanes(store: Store, events: &EventList) -> AnyView {
             view! { <text class="axis axis-x" x=x(share) y=height - 6.0>{label(at)}</text> }
         })
         .collect_view();
-    view! { <svg class="lanes" viewBox=format!("0 0 360 {}", fixed(height, 0)) role="img" aria-label="Who led when">{rows} {bars} {ticks}</svg> }.into_any()
+    view! { <svg class="lanes" viewBox=format!("0 0 360 {height:.0}") role="img" aria-label="Leaders over time">{rows} {bars} {ticks}</svg> }.into_any()
 }

@@ -6,8 +6,8 @@ use crate::pure::nodes::shortest_lease;
 use crate::pure::{clock, format};
 use crate::ui::command::Command;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::ManagerRole;
+use leptos::prelude::*;
 
 /// How many may go, and what then.
 #[component]
@@ -28,37 +28,34 @@ pub fn IfLost(store: Store) -> impl IntoView {
         if can_lose > 0 {
             rows.push((
                 Mark::Applied,
-                format!("any {}", format::count_word(can_lose).to_ascii_lowercase()),
-                "writes go on, another leads".to_owned(),
+                format::managers(can_lose),
+                "writes continue with a new leader".to_owned(),
             ));
         }
         if can_lose + 1 < voters {
             rows.push((
                 Mark::Refused,
-                format!(
-                    "any {}",
-                    format::count_word(can_lose + 1).to_ascii_lowercase()
-                ),
-                "no writes; nodes go on serving".to_owned(),
+                format::managers(can_lose + 1),
+                "no changes, nodes keep serving".to_owned(),
             ));
         }
         rows.push((
             Mark::Refused,
-            "all of them".to_owned(),
-            "nodes serve on their lease".to_owned(),
+            "all managers".to_owned(),
+            "nodes serve until their lease expires".to_owned(),
         ));
         if let Some(lease) = lease {
             rows.push((
                 Mark::Held,
                 format!("all, for {lease}"),
-                "nodes fall to the free version".to_owned(),
+                "nodes switch to the free version".to_owned(),
             ));
         }
         let backup = store.status.with(|s| {
             let backup = s.value.as_ref()?.last_backup.as_ref()?;
             let at = clock::parse(&backup.at)?;
             let at = store.zone().moment(at, store.clock_ms.get());
-            Some(format!("back to {at}, a file on {}", backup.manager))
+            Some(format!("restore the backup of {at} on {}", backup.manager))
         });
         rows.push((
             Mark::Dot,
@@ -67,14 +64,14 @@ pub fn IfLost(store: Store) -> impl IntoView {
         ));
         rows.push((
             Mark::Dot,
-            "removed automatically".to_owned(),
-            "after a day, while three voters remain".to_owned(),
+            "unreachable for a day".to_owned(),
+            "removed while 3 voters remain".to_owned(),
         ));
         rows.into_iter().map(|(mark, what, then)| view! { <li><MarkIcon mark /> <span>{what}</span> <span class="grow"></span> <small>{then}</small></li> }).collect_view()
     };
     view! {
         <section class="cell" aria-labelledby="lost-title">
-            <div class="cell-head"><h2 id="lost-title">"If a manager is lost"</h2></div>
+            <div class="cell-head"><h2 id="lost-title">"If managers fail"</h2></div>
             <ul class="rows consequences">{rows}</ul>
         </section>
     }
@@ -93,7 +90,7 @@ pub fn WhatToDo(store: Store) -> impl IntoView {
                 .collect()
         });
         if names.is_empty() {
-            "the managers that do not answer".to_owned()
+            "the unreachable managers".to_owned()
         } else {
             names.join(" or ")
         }
@@ -110,16 +107,16 @@ pub fn WhatToDo(store: Store) -> impl IntoView {
         <section class="cell what-to-do" aria-labelledby="todo-title">
             <h2 id="todo-title">"What to do"</h2>
             <ol>
-                <li><strong>"Start " {lost} " again"</strong> <p>"As many as are needed for a majority. The group elects a leader by itself and nothing is lost."</p>
+                <li><strong>"Start " {lost} " again"</strong> <p>"A majority is enough. The group then elects a leader, and no data is lost."</p>
                     <Command text="sudo systemctl start krakend-cluster-manager" /></li>
-                <li><strong>"Only if their disks are lost: recover from " {here}</strong> <p>"Makes it a group of one. Entries that only the lost managers had are gone; the dry run names them."</p>
+                <li><strong>"Only if their disks are lost: recover from " {here}</strong> <p>"This makes it a group of one. Entries that only the lost managers had are gone; the dry run lists them."</p>
                     <Command text="krakend-cluster-manager recover --dry-run" /></li>
             </ol>
             <h2>"Until then"</h2>
             <ul class="rows consequences">
-                <li><MarkIcon mark=Mark::Applied /> <span>"Traffic"</span> <span class="grow"></span> <small>"served by every node with the configuration it has"</small></li>
-                <li><MarkIcon mark=Mark::Applied /> <span>"Reading"</span> <span class="grow"></span> <small>{move || format!("from {}, marked with its age", here())}</small></li>
-                <li><MarkIcon mark=Mark::Refused /> <span>"Publishing, joining, tokens, licence"</span> <span class="grow"></span> <small>"refused with 503; nothing is half done"</small></li>
+                <li><MarkIcon mark=Mark::Applied /> <span>"Traffic"</span> <span class="grow"></span> <small>"nodes keep serving their current configuration"</small></li>
+                <li><MarkIcon mark=Mark::Applied /> <span>"Reading"</span> <span class="grow"></span> <small>{move || format!("from {}, possibly outdated", here())}</small></li>
+                <li><MarkIcon mark=Mark::Refused /> <span>"Publishing, joining, tokens, licence"</span> <span class="grow"></span> <small>"rejected with 503, nothing is left half done"</small></li>
             </ul>
         </section>
     }

@@ -13,8 +13,8 @@ use crate::pure::{clock, format, nodes};
 use crate::ui::cell;
 use crate::ui::frame::Head;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::{EventKind, EventList, GroupStatus, KeyringStatus, ManagerRole, Measurements};
+use leptos::prelude::*;
 
 const EVENTS: usize = 6;
 /// What happened to the group itself: asked for by name, because many tokens or nodes would push it out of the newest events.
@@ -40,7 +40,7 @@ pub fn Managers(store: Store) -> impl IntoView {
         resource::live::<Measurements>(store, || "/v1/measurements?consistency=stale".to_owned());
     let parts = move || {
         if lost.get() {
-            view! { <help::WhatToDo store /> }
+            view! { <help::WhatToDo store /> }.into_any()
         } else {
             view! {
                 <div class="row row-thirds">
@@ -54,6 +54,7 @@ pub fn Managers(store: Store) -> impl IntoView {
                     <GroupEvents store events />
                 </div>
             }
+            .into_any()
         }
     };
     let (status, managers) = (cell::lost(store.status), cell::lost(store.managers));
@@ -62,8 +63,8 @@ pub fn Managers(store: Store) -> impl IntoView {
     view! {
         <Head store title="Managers" context=group actions=view! { <actions::HeadActions store /> }.into_any() />
         {move || match missing.get() {
-            Some(failure) => view! { <div class="cell">{cell::missing(failure.as_ref())}</div> },
-            None => view! { <Verdict store measured events /> <ruler::Ruler store lost /> {parts} },
+            Some(failure) => view! { <div class="cell">{cell::missing(failure.as_ref())}</div> }.into_any(),
+            None => view! { <Verdict store measured events /> <ruler::Ruler store lost /> {parts} }.into_any(),
         }}
     }
 }
@@ -73,16 +74,16 @@ fn verdict(s: &GroupStatus, behind: Option<(String, u64)>) -> (Mark, String, Str
     if s.leader_id.is_none() {
         return (
             Mark::ManagerUnreachable,
-            format!("No leader. {needed} of {} managers must reach each other.", s.voters),
-            "All nodes go on serving, on their leases. Nothing can be changed until enough managers are back.".to_owned(),
+            format!("No leader: {needed} of {} managers must be connected.", s.voters),
+            "Nodes keep serving on their leases. Changes are blocked until enough managers are back.".to_owned(),
             true,
         );
     }
     let follows = match behind {
         Some((name, n)) if n > 100 => {
-            format!(" {name} follows {} entries behind.", format::integer(n))
+            format!(" {name} is {} entries behind.", format::integer(n))
         }
-        _ => " All follow closely.".to_owned(),
+        _ => " All are up to date.".to_owned(),
     };
     let needs = format!(
         "{} {}, {needed} {} needed to write.",
@@ -92,19 +93,15 @@ fn verdict(s: &GroupStatus, behind: Option<(String, u64)>) -> (Mark, String, Str
     );
     let missing = s.voters.saturating_sub(s.reachable_voters);
     let title = match (missing, s.can_lose) {
-        (0, 0) => "Working. No manager can be lost.".to_owned(),
-        (0, 1) => "Healthy. One manager can be lost.".to_owned(),
-        (0, n) => format!("Healthy. {} managers can be lost.", format::count_word(n)),
+        (0, 0) => "Healthy, but no manager can fail.".to_owned(),
+        (0, n) => format!("Healthy. {} can fail.", format::managers(n)),
         (m, n) => {
-            let who = match m {
-                1 => "manager does",
-                _ => "managers do",
-            };
+            let verb = if m == 1 { "is" } else { "are" };
             let more = match n {
-                0 => "None can be lost now.".to_owned(),
-                n => format!("{n} more can be lost."),
+                0 => "No more can fail.".to_owned(),
+                n => format!("{n} more can fail."),
             };
-            format!("{} {who} not answer. {more}", format::count_word(m))
+            format!("{} {verb} unreachable. {more}", format::managers(m))
         }
     };
     let mark = if missing > 0 {
@@ -200,7 +197,9 @@ fn GossipCell(store: Store, measured: RwSignal<Remote<Measurements>>) -> impl In
             .with(|m| m.value.as_ref().map_or(0, Vec::len));
         let nodes = store.nodes.with(|n| n.value.as_deref().map(nodes::living));
         let nodes = nodes.map(|n| format::nodes(u32::try_from(n).unwrap_or(u32::MAX)));
-        let managers = Some(format!("{managers} managers"));
+        let managers = Some(format::managers(
+            u32::try_from(managers).unwrap_or(u32::MAX),
+        ));
         let members = managers.into_iter().chain(nodes);
         members.collect::<Vec<_>>().join(", ")
     };
@@ -240,7 +239,7 @@ fn GossipCell(store: Store, measured: RwSignal<Remote<Measurements>>) -> impl In
                 <h2 id="gossip-title">"Gossip"</h2>
                 <span class="grow"></span>
                 <span class="legend"><MarkIcon mark=Mark::Active /> {move || count().0} " alive"</span>
-                <span class="legend"><MarkIcon mark=Mark::Unreachable /> {move || count().1} " silent"</span>
+                <span class="legend"><MarkIcon mark=Mark::Unreachable /> {move || count().1} " unreachable"</span>
                 <span class="legend"><MarkIcon mark=Mark::Down /> {move || count().2} " down"</span>
             </div>
             <dl class="pairs tall">
@@ -267,8 +266,8 @@ fn figures(m: &Measurements) -> impl IntoView + use<> {
     view! {
         <dl class="pairs tall after">
         <div><dt>"Probe round trip"</dt><dd>"p50 " {latency(m.probe_p50_ms)} ", p99 " {latency(m.probe_p99_ms)}</dd></div>
-        <div title="From the first manager that hears that a member has gone to the last"><dt>"Time to spread a change"</dt><dd>{spread.map(|_| "p99 ")} {latency(spread)}</dd></div>
-        <div><dt>"Packets refused"</dt><dd>{packets} " in 24 h"</dd></div>
+        <div title="From the first manager to the last that learns that a member is gone"><dt>"Propagation time"</dt><dd>{spread.map(|_| "p99 ")} {latency(spread)}</dd></div>
+        <div><dt>"Packets rejected"</dt><dd>{packets} " in 24 h"</dd></div>
         </dl>
     }
 }
@@ -284,7 +283,7 @@ fn keys(store: Store, ring: &KeyringStatus) -> impl IntoView + use<> {
         format!("{} keys", ring.keys.len())
     };
     let waiting = (!ring.waiting_for.is_empty())
-        .then(|| format!("; {} lack the newest ring", ring.waiting_for.join(", ")));
+        .then(|| format!("; {} missing the newest keys", ring.waiting_for.join(", ")));
     view! { <dl class="pairs tall after"><div title=format!("In use: {}", ring.in_use)><dt>"Key ring"</dt><dd>{keys} {since} {waiting}</dd></div></dl> }
 }
 

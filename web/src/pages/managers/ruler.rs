@@ -6,9 +6,10 @@ use crate::pages::nodes::row::{latency, none};
 use crate::pure::event::Mark;
 use crate::pure::format;
 use crate::pure::ruler::Ruler as Axis;
-use crate::ui::mark::{self, MarkIcon};
-use crate::view::prelude::*;
+use crate::pure::state;
+use crate::ui::mark::MarkIcon;
 use krakend_api::{Manager, ManagerRole};
+use leptos::prelude::*;
 
 const WIDTH: f64 = 520.0;
 const FAR_BEHIND: u64 = 100;
@@ -50,7 +51,7 @@ pub fn Ruler(store: Store, lost: Memo<bool>) -> impl IntoView {
     };
     let head = move || {
         if lost.get() {
-            return "What it said".into_any();
+            return "Last error".into_any();
         }
         view! { <span class="reader">"Log"</span><svg class="ruler-axis" viewBox="0 0 520 16" preserveAspectRatio="xMinYMid meet" aria-hidden="true">{ticks} <text class="axis axis-y strong" x=move || last().0 y="12">{move || last().1}</text></svg> }.into_any()
     };
@@ -63,7 +64,7 @@ pub fn Ruler(store: Store, lost: Memo<bool>) -> impl IntoView {
     let rows = move || {
         shown.with(|managers| {
             let mut sorted: Vec<&Manager> = managers.iter().collect();
-            crate::pure::order::sort_by(&mut sorted, |a, b| {
+            sorted.sort_by(|a, b| {
                 let follows = |m: &Manager| m.role != ManagerRole::Leader;
                 follows(a)
                     .cmp(&follows(b))
@@ -78,7 +79,7 @@ pub fn Ruler(store: Store, lost: Memo<bool>) -> impl IntoView {
     let about = move || {
         let axis = axis.get();
         format!(
-            "the newest {} entries; the hatched part is not yet on that manager",
+            "newest {} entries; hatched: not yet replicated",
             format::integer(axis.last - axis.from)
         )
     };
@@ -89,7 +90,7 @@ pub fn Ruler(store: Store, lost: Memo<bool>) -> impl IntoView {
                 <thead><tr>
                     <th scope="col">"Manager"</th>
                     <th scope="col" class="c-ruler">{head}</th>
-                    <th scope="col" class="number">"On disk up to"</th><th scope="col" class="number">"Behind"</th><th scope="col" class="number hide-phone">"Lag"</th><th scope="col" class="number hide-phone">"fsync p99"</th><th scope="col" class="number hide-phone">"Last heard"</th><th><span class="reader">"Actions"</span></th>
+                    <th scope="col" class="number">"Last index"</th><th scope="col" class="number">"Behind"</th><th scope="col" class="number hide-phone">"Lag"</th><th scope="col" class="number hide-phone">"fsync p99"</th><th scope="col" class="number hide-phone">"Last contact"</th><th><span class="reader">"Actions"</span></th>
                 </tr></thead>
                 <tbody>{rows}</tbody>
             </table>
@@ -104,7 +105,7 @@ fn row(
     leaderless: bool,
     opened: RwSignal<Option<String>>,
 ) -> impl IntoView + use<> {
-    let (icon, word) = mark::of_manager(manager.role);
+    let (icon, word) = state::of_manager(manager.role);
     let lost = manager.role == ManagerRole::Unreachable;
     let far = manager.behind.is_some_and(|n| n > FAR_BEHIND);
     // A former leader still knows how far the others were; the column is for their last words then.
@@ -135,7 +136,7 @@ fn row(
     let about = format!("API {}, version {}", manager.http_address, manager.version);
     view! {
         <tr data-testid="manager" data-name=manager.name.clone() data-role=word>
-            <td class="c-manager" title=about><MarkIcon mark=icon /> <strong>{manager.name.clone()}</strong> <span class="role" class:bad=lost>{word}</span> {(!manager.voter).then_some(", no vote")}<code>{manager.raft_address.clone()}</code></td>
+            <td class="c-manager" title=about><MarkIcon mark=icon /> <strong>{manager.name.clone()}</strong> <span class="role" class:bad=lost>{word}</span> {(!manager.voter).then_some(", non-voter")}<code>{manager.raft_address.clone()}</code></td>
             <td class="c-ruler">{log}</td>
             <td class="number">{manager.matched_index.map_or_else(none, |i| format::integer(i).into_any())}</td>
             <td class="number" class:outlier=far>{manager.behind.map_or_else(none, |n| format::integer(n).into_any())}</td>

@@ -5,13 +5,14 @@ use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{Act, Ask, Store};
 use crate::ui::button::{Action, act, ask};
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::{NodeState, Role};
+use leptos::prelude::*;
 use std::sync::Arc;
 
-fn order(method: &'static str, path: String, said: String) -> Act {
+fn order(method: Method, path: String, said: String) -> Act {
     Arc::new(move || {
-        let (path, said) = (path.clone(), said.clone());
+        let (method, path, said) = (method.clone(), path.clone(), said.clone());
         Box::pin(async move { api::write(method, &path, None, &[]).await.map(|_| said) })
     })
 }
@@ -30,7 +31,7 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
         let active = page
             .node
             .with(|n| n.as_ref().is_some_and(|n| n.state == NodeState::Active));
-        (!active).then(|| "The node does not answer.".to_owned())
+        (!active).then(|| "The node is not responding.".to_owned())
     });
     let drain = move || {
         let name = name();
@@ -38,7 +39,7 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
             act(
                 store,
                 &order(
-                    "POST",
+                    Method::POST,
                     path("/undrain"),
                     format!("{name} takes traffic again."),
                 ),
@@ -48,38 +49,45 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
         ask(store, Ask {
             title: format!("Drain {name}?"),
             consequence: vec![(
-                "It takes no new traffic:".to_owned(),
-                "its health check says so, and balancers send it nothing more. Requests in flight are finished. It keeps its seat and its configuration.".to_owned(),
+                "No new traffic:".to_owned(),
+                "its health check fails, so load balancers stop sending requests. Requests in flight finish. The node keeps its seat and its configuration.".to_owned(),
             )],
             typed: None,
             safe: format!("Keep {name} serving"),
             danger: format!("Drain {name}"),
             dangerous: true,
-            run: order("POST", path("/drain"), format!("{name} is draining.")),
+            run: order(Method::POST, path("/drain"), format!("{name} is draining.")),
         });
     };
     let restart = move || {
         let name = name();
-        ask(store, Ask {
-            title: format!("Restart the gateway on {name}?"),
-            consequence: vec![(
-                "No request is lost:".to_owned(),
-                "a new gateway starts first and takes over, then the old one finishes what it has.".to_owned(),
-            )],
-            typed: None,
-            safe: "Leave it".to_owned(),
-            danger: "Restart".to_owned(),
-            dangerous: false,
-            run: order("POST", path("/restart"), format!("{name} restarts its gateway.")),
-        });
+        ask(
+            store,
+            Ask {
+                title: format!("Restart the gateway on {name}?"),
+                consequence: vec![(
+                    "No requests are lost:".to_owned(),
+                    "a new gateway starts and takes over before the old one stops.".to_owned(),
+                )],
+                typed: None,
+                safe: "Cancel".to_owned(),
+                danger: "Restart".to_owned(),
+                dangerous: false,
+                run: order(
+                    Method::POST,
+                    path("/restart"),
+                    format!("{name} is restarting its gateway."),
+                ),
+            },
+        );
     };
     let remove = move || {
         let name = name();
         let run: Act = {
             let delete = order(
-                "DELETE",
+                Method::DELETE,
                 path(""),
-                format!("{name} removed. Its statistics stay until their windows run out."),
+                format!("{name} removed. Its statistics are kept until they expire."),
             );
             Arc::new(move || {
                 let doing = delete();
@@ -93,8 +101,8 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
         ask(store, Ask {
             title: format!("Remove {name} from the fleet?"),
             consequence: vec![
-                ("Its seat is free at once.".to_owned(), "It goes on serving what it has, without central updates and statistics.".to_owned()),
-                (String::new(), "A node that still runs joins again by itself while a seat is free: stop krakend-node there first.".to_owned()),
+                ("Its seat is free immediately.".to_owned(), "The node keeps serving its current configuration, without updates or statistics.".to_owned()),
+                (String::new(), "If krakend-node is still running there, it rejoins as soon as a seat is free: stop it first.".to_owned()),
             ],
             typed: Some(name.clone()),
             safe: format!("Keep {name}"),
@@ -108,8 +116,8 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
             let label = Signal::derive(move || if draining.get() { "Undrain" } else { "Drain" }.to_owned());
             view! {
                 <Action store label need=Role::Operator blocked=silent testid="node-drain" run=drain />
-                <Action store label=Signal::stored("Restart gateway".to_owned()) need=Role::Operator blocked=silent testid="node-restart" run=restart />
-                <Action store label=Signal::stored("Remove".to_owned()) need=Role::Operator class="danger" testid="node-remove" run=remove />
+                <Action store label="Restart gateway" need=Role::Operator blocked=silent testid="node-restart" run=restart />
+                <Action store label="Remove" need=Role::Operator class="danger" testid="node-remove" run=remove />
             }
         })}
     }

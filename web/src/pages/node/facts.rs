@@ -5,10 +5,11 @@ use crate::data::store::Store;
 use crate::pages::nodes::row;
 use crate::pure::event::Mark;
 use crate::pure::nodes::reasoned;
+use crate::pure::state;
 use crate::pure::{clock, format};
-use crate::ui::mark::{self, MarkIcon};
-use crate::view::prelude::*;
+use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, NodeState};
+use leptos::prelude::*;
 
 /// State, address, runtime, gossip, session, lease.
 #[component]
@@ -17,8 +18,8 @@ pub fn Facts(store: Store, page: View) -> impl IntoView {
     let state = move || {
         page.node.with(|n| {
             n.as_ref().map(|n| {
-                let (mark, word) = row::state(n);
-                let these = format!("/nodes?state={}", mark::of_node(n.state).1);
+                let (mark, word) = state::of(n);
+                let these = format!("/nodes?state={}", state::of_node(n.state).1);
                 view! { <MarkIcon mark /> <a class="title-link" data-testid="node-state" href=these>{word}</a> }
             })
         })
@@ -81,7 +82,7 @@ pub fn Facts(store: Store, page: View) -> impl IntoView {
     let gossip_since = move || {
         let at = page.time(|n| n.gossip_blocked_since.clone());
         match moment(at) {
-            Some(when) => format!("UDP does not pass since {when}"),
+            Some(when) => format!("UDP blocked since {when}"),
             None => known().unwrap_or_else(|| page.of(|n| n.gossip_address.clone())),
         }
     };
@@ -100,7 +101,7 @@ pub fn Facts(store: Store, page: View) -> impl IntoView {
     let heard = move || {
         let at = page.time(|n| n.heard_at.clone())?;
         Some(format!(
-            "last heard {} ago",
+            "last contact {} ago",
             format::duration(store.clock_ms.get() - at)
         ))
     };
@@ -111,7 +112,7 @@ pub fn Facts(store: Store, page: View) -> impl IntoView {
         _ => "none".to_owned(),
     };
     let lease_until = move || moment(lease_at()).map(|when| format!("until {when}"));
-    let seat = move || page.of(|n| n.holds_seat).then_some(", holds a seat");
+    let seat = move || page.of(|n| n.holds_seat).then_some(", has a seat");
     view! {
         <dl class="facts">
             <div><dt>"State"</dt><dd>{state}</dd><dd class="more-fact" title=move || page.time(|n| Some(n.state_since.clone())).map(clock::utc)>{since} {silent_until}</dd></div>
@@ -133,15 +134,15 @@ fn twice(node: &Node) -> Option<(&'static str, String)> {
         return Some((
             "Two machines use this id",
             format!(
-                "{one} and {other}. Stop one of them, empty its data directory, and let it join anew."
+                "{one} and {other}. Stop one of them, empty its data directory, and let it rejoin."
             ),
         ));
     }
     let moved = node.moved.as_ref().filter(|moved| moved.returns > 0)?;
     Some((
-        "It moves back and forth",
+        "Its address keeps changing",
         format!(
-            "between {} and {}: two processes may use its id in turn.",
+            "between {} and {}: two processes may be sharing its id.",
             moved.gateway_address, node.gateway_address
         ),
     ))

@@ -3,13 +3,12 @@
 use super::View;
 use crate::data::past;
 use crate::data::store::{Remote, Store};
-use crate::pure::host::fixed;
 use crate::pure::timeline::{self, Stretch};
 use crate::pure::{clock, format, room};
 use crate::ui::cell;
 use crate::ui::chart::at_width;
-use crate::view::prelude::*;
 use krakend_api::{Event, EventKind, EventList};
+use leptos::prelude::*;
 use std::sync::Arc;
 
 const DAYS: i64 = 14;
@@ -104,7 +103,7 @@ fn line(store: Store, page: View, events: &EventList, w: f64) -> impl IntoView +
         })
         .collect_view();
     view! {
-        <svg class="history" viewBox=format!("0 0 {} 52", fixed(w, 0)) role="img" aria-label="States of the last 14 days">
+        <svg class="history" viewBox=format!("0 0 {w:.0} 52") role="img" aria-label="States of the last 14 days">
             <rect class="state unknown" x="0" y="20" width=w height="10" />
             {rects} {versions} {days}
         </svg>

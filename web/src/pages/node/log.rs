@@ -7,9 +7,9 @@ use crate::pure::event::Mark;
 use crate::ui::cell;
 use crate::ui::control::Choice;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::{NodeLog, NodeLogLine};
 use leptos::html::Div;
+use leptos::prelude::*;
 
 const LEVELS: [&str; 4] = ["ERROR", "WARN", "INFO", "DEBUG"];
 
@@ -47,10 +47,10 @@ pub fn LogCell(store: Store, page: View) -> impl IntoView {
         <section class="cell log-cell" aria-labelledby="log-title">
             <div class="cell-head">
                 <h2 id="log-title">"Gateway log"</h2>
-                {move || follows.get().then(|| view! { <span class="tag"><MarkIcon mark=Mark::Live /> "following"</span> })}
+                {move || follows.get().then(|| view! { <span class="tag"><MarkIcon mark=Mark::Live /> "live"</span> })}
                 <span class="grow"></span>
                 <Choice label="Level" choices=Signal::stored(choices) chosen=level choose=move |l| level.set(l) />
-                <button type="button" class="link" on:click=move |_| follows.update(|f| *f = !*f)>{move || if follows.get() { "Pause" } else { "Follow" }}</button>
+                <button type="button" class="link" on:click=move |_| follows.update(|f| *f = !*f)>{move || if follows.get() { "Pause" } else { "Resume" }}</button>
             </div>
             <div class="log" node_ref=host tabindex="0" role="log" aria-label="Log lines">
                 {cell::remote(shown, move |log: &NodeLog| lines(store, log, &level.get()))}
@@ -68,7 +68,7 @@ fn lines(store: Store, log: &NodeLog, level: &str) -> AnyView {
         .filter(|l| rank(&l.level) <= most)
         .collect();
     if found.is_empty() {
-        return view! { <p class="calm">"No line of this level."</p> }.into_any();
+        return view! { <p class="calm">"No log lines at this level."</p> }.into_any();
     }
     found
         .into_iter()

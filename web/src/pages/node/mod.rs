@@ -16,8 +16,8 @@ use crate::ui::cell;
 use crate::ui::control::Ranges;
 use crate::ui::frame::Head;
 use crate::ui::icon::{Icon, IconView};
-use crate::view::prelude::*;
 use krakend_api::{EventList, Node, NodeLog, Statistics};
+use leptos::prelude::*;
 
 /// Lines of the log that are read.
 const LINES: u32 = 200;

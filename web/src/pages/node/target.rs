@@ -8,8 +8,8 @@ use crate::pure::rollout::{self, Step};
 use crate::pure::steps::{self, State};
 use crate::pure::{clock, format};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::Node;
+use leptos::prelude::*;
 
 /// Desired, applied, and what stands between.
 #[component]
@@ -22,7 +22,7 @@ pub fn TargetCell(store: Store, page: View) -> impl IntoView {
     };
     view! {
         <section class="cell" aria-labelledby="target-title">
-            <div class="cell-head"><h2 id="target-title">"Applied against desired"</h2> <span class="grow"></span> {diff}</div>
+            <div class="cell-head"><h2 id="target-title">"Applied vs desired"</h2> <span class="grow"></span> {diff}</div>
             {move || page.node.with(|n| n.as_ref().map(|n| body(store, n)))}
             {move || steps(page)}
         </section>
@@ -98,10 +98,10 @@ fn story(store: Store, node: &Node) -> impl IntoView + use<> {
     let text = match (step, when) {
         (Step::Applied, Some(when)) => format!("Applied at {when}"),
         (Step::Applied, None) => "Applied".to_owned(),
-        (Step::Applying, _) => "The node is applying it now".to_owned(),
-        (Step::Pending, _) => "Waits until the node answers".to_owned(),
-        (Step::Refused, _) => "The gateway refused it and goes on with what it had".to_owned(),
-        (Step::None, _) => "Nothing is published for this fleet yet".to_owned(),
+        (Step::Applying, _) => "Being applied".to_owned(),
+        (Step::Pending, _) => "Waiting for the node to respond".to_owned(),
+        (Step::Refused, _) => "The gateway refused it and keeps its previous version".to_owned(),
+        (Step::None, _) => "No version published for this fleet yet".to_owned(),
     };
     let refusal = node.refusal.clone().filter(|_| step == Step::Refused);
     let drift = node.drift.clone();
@@ -109,7 +109,7 @@ fn story(store: Store, node: &Node) -> impl IntoView + use<> {
         <p class="story" title=at.map(clock::utc)><MarkIcon mark /> <strong>{words}</strong> <span>{text}</span></p>
         {refusal.map(|words| view! { <pre class="quote" data-testid="refusal">{words}</pre> })}
         {drift.map(|drift| view! {
-            <p class="story"><MarkIcon mark=Mark::Drift /> <strong>"Changed by somebody else"</strong> <span>{drift.reason}</span></p>
+            <p class="story"><MarkIcon mark=Mark::Drift /> <strong>"File changed on the node"</strong> <span>{drift.reason}</span></p>
             <pre class="quote">{drift.file}</pre>
         })}
     }

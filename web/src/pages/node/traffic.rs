@@ -6,14 +6,13 @@ use crate::pages::node_parts::{backends_table, error_share, failed_share};
 use crate::pages::nodes::row::{bytes, latency, none, with_unit};
 use crate::pure::chart::{self, Chart};
 use crate::pure::format;
-use crate::pure::host::fixed;
 use crate::pure::nodes::error_ratio;
 use crate::pure::route;
 use crate::pure::series::{self, Input};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
-use crate::view::prelude::*;
 use krakend_api::{BackendTotals, Node, NodeState, ProcessPoint, Statistics};
+use leptos::prelude::*;
 
 fn line(store: Store, page: View, make: fn(&Input<'_>) -> Chart) -> Memo<Chart> {
     Memo::new(move |_| {
@@ -110,7 +109,7 @@ pub fn LatencyCell(store: Store, page: View) -> impl IntoView {
 pub fn BackendsCell(store: Store, page: View) -> impl IntoView {
     view! {
         <section class="cell flush backends" aria-labelledby="backends-title">
-            <div class="cell-head"><h2 id="backends-title">"Backends, as this node sees them"</h2></div>
+            <div class="cell-head"><h2 id="backends-title">"Backends seen from this node"</h2></div>
             {cell::remote(page.statistics, move |s: &Statistics| backends(s, page, series::counted_s(s, store.now_ms())))}
         </section>
     }
@@ -123,7 +122,7 @@ fn backends(statistics: &Statistics, page: View, seconds: f64) -> AnyView {
         _ => &statistics.backends,
     };
     let per_s = |count: u64| format::rate(count as f64 / seconds).into_any();
-    let heads = ["Calls/s", "Errors", "Time-outs/s", "p50", "p99"];
+    let heads = ["Calls/s", "Errors", "Timeouts/s", "p50", "p99"];
     let query = [("node".to_owned(), page.id.with_value(String::clone))];
     backends_table(list, &heads, &query, &|_| None, &|b| {
         vec![
@@ -168,7 +167,7 @@ pub fn ProcessCell(store: Store, page: View) -> impl IntoView {
         <section class="cell" aria-labelledby="process-title">
             <div class="cell-head"><h2 id="process-title">"Process"</h2> <span class="grow"></span> <span class="context">"in this range, now"</span></div>
             <dl class="pairs process">
-                <div><dt>"CPU"</dt>{line(|p| p.cpu_percent)}<dd>{move || page.of(|n| n.cpu_percent).map_or_else(none, |c| with_unit(fixed(c, 0), "%"))}</dd></div>
+                <div><dt>"CPU"</dt>{line(|p| p.cpu_percent)}<dd>{move || page.of(|n| n.cpu_percent).map_or_else(none, |c| with_unit(format!("{c:.0}"), "%"))}</dd></div>
                 <div><dt>"Memory"</dt>{line(|p| p.memory_bytes.map(|b| b as f64))}<dd>{move || page.of(|n| n.memory_bytes).map_or_else(none, bytes)}</dd></div>
                 <div><dt>"Connections"</dt>{line(|p| p.connections.map(|c| c as f64))}<dd>{move || page.of(|n| n.connections).map_or_else(none, |c| format::integer(c).into_any())}</dd></div>
                 <div><dt>"Sent"</dt><svg class="spark-cell" width="150" height="20" viewBox="0 0 150 20" aria-hidden="true"><path class="line s-all" d=move || sent.with(|s| chart::sparkline(s, 150.0, 20.0)) /></svg><dd data-testid="node-sent">{move || sent_now().map_or_else(none, |b| format::byte_rate(b).into_any())}</dd></div>

@@ -4,7 +4,7 @@ use crate::data::browser;
 use crate::pure::columns::{self, Column};
 use crate::ui::dialog::Dialog;
 use crate::ui::icon::{Icon, IconView};
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
 const KEPT: &str = "columns";
 
@@ -47,10 +47,10 @@ pub fn Chooser(columns: RwSignal<Vec<Column>>) -> impl IntoView {
             <IconView icon=Icon::Columns /> {count}
         </button>
         <Dialog open title="Columns">
-            <p>"State, node and host are always there."</p>
+            <p>"State, node and host are always shown."</p>
             <div class="checks">{boxes}</div>
             <div class="dialog-foot">
-                <button type="button" class="button" on:click=move |_| set(columns::chosen(None))>"The usual ones"</button>
+                <button type="button" class="button" on:click=move |_| set(columns::chosen(None))>"Reset"</button>
                 <span class="grow"></span>
                 <button type="button" class="button primary" data-testid="columns-done" on:click=move |_| open.set(false)>"Done"</button>
             </div>

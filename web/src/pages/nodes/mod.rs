@@ -9,17 +9,18 @@ use crate::data::navigation;
 use crate::data::store::Store;
 use crate::pure::columns::Column;
 use crate::pure::event::Mark;
-use crate::pure::host::lower;
 use crate::pure::nodes::{self, Configuration, Filter, Order};
+use crate::pure::state;
 use crate::pure::{format, route};
 use crate::ui::button::Action;
 use crate::ui::cell;
 use crate::ui::control::{Choice, Ranges, SearchField};
 use crate::ui::empty::Empty;
 use crate::ui::frame::Head;
-use crate::ui::mark::{self, MarkIcon};
-use crate::view::prelude::*;
+use crate::ui::mark::MarkIcon;
+use crate::ui::reader::Reader;
 use krakend_api::{NodeState, Role};
+use leptos::prelude::*;
 
 /// Filter and order of the page. The filter is in the address, so it can be sent to somebody.
 #[derive(Clone, Copy)]
@@ -27,8 +28,9 @@ pub struct View {
     pub filter: Memo<Filter>,
     pub order: RwSignal<Order>,
     pub columns: RwSignal<Vec<Column>>,
-    /// Positions in the store's list.
-    pub rows: Memo<Vec<usize>>,
+    /// Ids of the nodes that are shown, in order.
+    pub rows: Memo<Vec<String>>,
+    pub reader: Reader,
 }
 
 const STATES: [NodeState; 4] = [
@@ -43,18 +45,20 @@ const STATES: [NodeState; 4] = [
 pub fn Nodes(store: Store) -> impl IntoView {
     let filter = Memo::new(move |_| store.place.with(read_filter));
     let order = RwSignal::new(nodes::default_order());
-    let rows = Memo::new(move |_| {
-        let (filter, order) = (filter.get(), order.get());
+    let reader = Reader::new();
+    let held = Memo::new(move |before: Option<&nodes::Rows>| {
         store.nodes.with(|n| {
             let nodes = n.value.as_deref().unwrap_or_default();
-            nodes::rows(nodes, &filter, &order)
+            nodes::held(before, nodes, (filter.get(), order.get()), reader.is_busy())
         })
     });
+    let rows = Memo::new(move |_| held.with(|held| held.rows.clone()));
     let page = View {
         filter,
         order,
         columns: columns::remembered(),
         rows,
+        reader,
     };
     let adding = RwSignal::new(false);
     let seats = Signal::derive(move || {
@@ -66,7 +70,7 @@ pub fn Nodes(store: Store) -> impl IntoView {
     });
     let actions = view! {
         <Ranges store />
-        <Action store label=Signal::stored("Add node".to_owned()) need=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
+        <Action store label="Add node" need=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
     }
     .into_any();
     let state = Memo::new(move |_| {
@@ -89,10 +93,10 @@ pub fn Nodes(store: Store) -> impl IntoView {
 fn read_filter(place: &route::Place) -> Filter {
     let configuration = place.get("configuration").unwrap_or_default();
     Filter {
-        text: lower(place.get("q").unwrap_or_default()),
+        text: place.get("q").unwrap_or_default().to_lowercase(),
         state: STATES
             .into_iter()
-            .find(|s| place.get("state") == Some(mark::of_node(*s).1)),
+            .find(|s| place.get("state") == Some(state::of_node(*s).1)),
         configuration: Configuration::ALL
             .into_iter()
             .find(|(_, word)| *word == configuration)
@@ -106,7 +110,7 @@ fn filtered(store: Store, text: &str, state: Option<NodeState>, configuration: C
         .into_iter()
         .find(|(value, _)| *value == configuration && configuration != Configuration::Any)
         .map_or("", |(_, word)| word);
-    let state = state.map_or("", |s| mark::of_node(s).1);
+    let state = state.map_or("", |s| state::of_node(s).1);
     let pairs = [("q", text), ("state", state), ("configuration", word)];
     navigation::replace(store, &route::address("/nodes", &pairs));
 }
@@ -130,7 +134,7 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
     let state_button = move |state: Option<NodeState>| {
         let (mark, word) = match state {
             Some(state) => {
-                let (mark, word) = mark::of_node(state);
+                let (mark, word) = state::of_node(state);
                 (Some(mark), word)
             }
             None => (None, "all"),
@@ -158,7 +162,7 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
     };
     view! {
         <div class="toolbar">
-            <SearchField placeholder="Filter by id, host, address" text change=move |t: String| set(&|f| f.text = lower(&t)) />
+            <SearchField placeholder="Filter by id, host, address" text change=move |t: String| set(&|f| f.text = t.to_lowercase()) />
             <div class="segments states" role="group" aria-label="State">
                 {state_button(None)}
                 {STATES.into_iter().map(|s| state_button(Some(s))).collect_view()}
@@ -178,20 +182,20 @@ fn nothing(store: Store) -> impl IntoView {
     let listening = move || {
         store.managers.with(|m| {
             let names: Vec<String> = m.value.iter().flatten().map(|m| m.name.clone()).collect();
-            format!("{} listen for nodes", names.join(", "))
+            format!("Ready: {}", names.join(", "))
         })
     };
     let command = store
         .managers
         .with_untracked(|m| nodes::join_command(m.value.as_deref()));
-    let publish = view! { "There may be none yet: it goes on with the file it has. " <a href="/configuration">"Configuration"</a> };
+    let publish = view! { "If none is published yet, it keeps using its own file. " <a href="/configuration">"Configuration"</a> };
     view! {
-        <Empty title="No nodes yet" text="A node needs a join token: Add node makes one and says where to put it. Then run this on the machine with krakend-node. It names one manager; the node finds the others by itself."
+        <Empty title="No nodes yet" text="Create a join token with Add node, then run this on the machine with krakend-node. It sets the address of one manager; the node finds the others."
             command
             steps=vec![
-                ("The node registers with its join token and takes a seat", "It gets an id, such as krakend_3f20a44d, and a lease of 7 days.".into_any()),
+                ("The node joins and takes a seat", "It gets an id, such as krakend_3f20a44d, and a lease of 7 days.".into_any()),
                 ("It applies the fleet\u{2019}s configuration", publish.into_any()),
-                ("It serves, with or without managers", "If every manager is lost it goes on until its lease runs out.".into_any()),
+                ("It serves with or without managers", "If all managers fail, it keeps running until its lease expires.".into_any()),
             ]>
             <p class="waiting-line"><MarkIcon mark=Mark::Applying /> <strong>"Waiting for the first node"</strong> <span>{listening}</span></p>
         </Empty>

@@ -5,13 +5,13 @@ use crate::data::store::Store;
 use crate::pages::node_parts::failed_share;
 use crate::pure::columns::Column;
 use crate::pure::event::Mark;
-use crate::pure::host::fixed;
 use crate::pure::nodes::{error_ratio, reasoned, trouble};
 use crate::pure::rollout::{self, Step};
+use crate::pure::state;
 use crate::pure::{chart, clock, format};
-use crate::ui::mark::{self, MarkIcon};
-use crate::view::prelude::*;
+use crate::ui::mark::MarkIcon;
 use krakend_api::{GatewayKind, Node, NodeState};
+use leptos::prelude::*;
 
 /// An outlier is above this multiple of its peers' median.
 const OUTLIER: f64 = 1.3;
@@ -20,7 +20,7 @@ const BAR_PX: f64 = 48.0;
 /// Median p99 of those that report, when there are enough to speak of peers.
 pub fn median(nodes: &[Node]) -> Option<f64> {
     let mut values: Vec<f64> = nodes.iter().filter_map(|n| n.latency_p99_ms).collect();
-    crate::pure::order::sort_by(&mut values, f64::total_cmp);
+    values.sort_by(f64::total_cmp);
     (values.len() >= 3).then(|| values[values.len() / 2])
 }
 
@@ -69,19 +69,8 @@ pub fn configuration(node: &Node) -> (Mark, String) {
         (Step::Applied, Some(v), _) => (Mark::Applied, v),
         (Step::Applying, Some(v), Some(to)) => (Mark::Applying, format!("{v} to v{to}")),
         (Step::Refused, _, Some(to)) => (Mark::Refused, format!("refused v{to}")),
-        (Step::Pending, Some(v), _) => (Mark::Held, format!("{v}, held")),
-        (step, _, _) => (mark::of_step(step), rollout::version_text(node)),
-    }
-}
-
-/// State, or what is more urgent about the node.
-pub fn state(node: &Node) -> (Mark, &'static str) {
-    let (icon, word) = mark::of_node(node.state);
-    match node.state {
-        NodeState::Active if node.duplicate_since.is_some() => (Mark::Unreachable, "twice"),
-        NodeState::Active if node.draining_since.is_some() => (Mark::Held, "draining"),
-        NodeState::Active if node.ready == Some(false) => (Mark::Unreachable, "not ready"),
-        _ => (icon, word),
+        (Step::Pending, Some(v), _) => (Mark::Held, format!("{v}, pending")),
+        (step, _, _) => (state::of_step(step), rollout::version_text(node)),
     }
 }
 
@@ -97,17 +86,32 @@ pub fn runtime(node: &Node) -> String {
 }
 
 /// What a row is drawn with.
-pub struct Peers<'a> {
-    pub columns: &'a [Column],
+#[derive(Clone, PartialEq)]
+pub struct Peers {
+    pub columns: Vec<Column>,
     /// Of those that report, when there are enough to speak of peers.
     pub median: Option<f64>,
     /// The largest p99, for the bars.
     pub most: f64,
 }
 
-/// The row.
-pub fn view(store: Store, node: &Node, peers: &Peers<'_>) -> AnyView {
-    let (mark, word) = state(node);
+/// One row. What changes is written over what is there, so focus stays.
+#[component]
+pub fn Row(store: Store, id: String, peers: Memo<Peers>) -> impl IntoView {
+    let node = Memo::new(move |_| {
+        let mine = |n: &&Node| n.id == id;
+        store
+            .nodes
+            .with(|n| n.value.iter().flatten().find(mine).cloned())
+    });
+    move || {
+        let drawn = |n: &Node| peers.with(|peers| cells(store, n, peers));
+        node.with(|n| n.as_ref().map(drawn))
+    }
+}
+
+fn cells(store: Store, node: &Node, peers: &Peers) -> AnyView {
+    let (mark, word) = state::of(node);
     let class = match (node.state, trouble(node)) {
         (NodeState::Removed, _) => "gone",
         (NodeState::Down, _) => "trouble",
@@ -130,14 +134,14 @@ pub fn view(store: Store, node: &Node, peers: &Peers<'_>) -> AnyView {
             .collect_view()
             .into_any(),
     };
-    view! { <tr class=class data-testid="node-row" data-name=node.name.clone() data-state=mark::of_node(node.state).1>{first} {rest}</tr> }.into_any()
+    view! { <tr class=class data-testid="node-row" data-name=node.name.clone() data-state=state::of_node(node.state).1>{first} {rest}</tr> }.into_any()
 }
 
 fn removed(store: Store, node: &Node, columns: usize) -> AnyView {
     let at = clock::parse(&node.state_since);
     let when = at.map(|at| store.zone().moment(at, store.now_ms()));
     let text = format!(
-        "removed {}; its statistics stay until their windows run out",
+        "removed {}; its statistics are kept until they expire",
         reasoned(node, when.unwrap_or_default())
     );
     // The line beside the rate is a column of its own.
@@ -170,7 +174,7 @@ fn text(class: &'static str, text: String) -> AnyView {
     view! { <td class=class title=title>{text}</td> }.into_any()
 }
 
-fn figure(store: Store, node: &Node, column: Column, peers: &Peers<'_>) -> AnyView {
+fn figure(store: Store, node: &Node, column: Column, peers: &Peers) -> AnyView {
     let silent = node.state != NodeState::Active;
     let known = |value: Option<f64>| value.filter(|_| !silent);
     match column {
@@ -214,7 +218,7 @@ fn figure(store: Store, node: &Node, column: Column, peers: &Peers<'_>) -> AnyVi
         }
         Column::Cpu => number(
             "c-cpu number",
-            known(node.cpu_percent).map_or_else(none, |c| with_unit(fixed(c, 0), "%")),
+            known(node.cpu_percent).map_or_else(none, |c| with_unit(format!("{c:.0}"), "%")),
         ),
         Column::Memory => number(
             "c-memory number",

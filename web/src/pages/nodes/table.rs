@@ -4,12 +4,11 @@ use super::View;
 use super::row;
 use crate::data::store::Store;
 use crate::pages::node_parts::failed_share;
-use crate::pure::host::fixed;
+use crate::pure::format;
 use crate::pure::nodes::{self, Column, Sums};
-use crate::pure::{format, rollout};
 use crate::ui::icon::{Icon, IconView};
-use crate::view::prelude::*;
 use leptos::html::Div;
+use leptos::prelude::*;
 use wasm_bindgen::JsCast;
 use wasm_bindgen::closure::Closure;
 
@@ -22,7 +21,9 @@ pub fn Table(store: Store, page: View) -> impl IntoView {
     let host = NodeRef::<Div>::new();
     let scroll = RwSignal::new((0.0, 900.0, ROW_PX));
     let measure = move || {
-        if let Some(element) = host.get_untracked() {
+        // The observer calls once more when the page is gone.
+        let element = host.try_get_untracked().flatten();
+        if let (Some(element), Some(before)) = (element, scroll.try_get_untracked()) {
             let phone = element.client_width() < 640;
             let row = if phone { PHONE_ROW_PX } else { ROW_PX };
             let now = (
@@ -33,7 +34,7 @@ pub fn Table(store: Store, page: View) -> impl IntoView {
             // Steps of four rows: scrolling by a pixel draws nothing anew.
             let step = row * 4.0;
             let now = ((now.0 / step).floor() * step, now.1, now.2);
-            if scroll.get_untracked() != now {
+            if before != now {
                 scroll.set(now);
             }
         }
@@ -58,60 +59,57 @@ pub fn Table(store: Store, page: View) -> impl IntoView {
             .map(|column| view! { <HeadCell page column /> })
             .collect_view()
     };
-    let median = Memo::new(move |_| {
-        store
-            .nodes
-            .with(|n| row::median(n.value.as_deref().unwrap_or_default()))
-    });
-    let most = Memo::new(move |_| {
+    let peers = Memo::new(move |_| {
         store.nodes.with(|n| {
-            let all = n.value.iter().flatten().filter_map(|n| n.latency_p99_ms);
-            all.fold(0.0, f64::max)
+            let nodes = n.value.as_deref().unwrap_or_default();
+            let all = nodes.iter().filter_map(|n| n.latency_p99_ms);
+            row::Peers {
+                columns: page.columns.get(),
+                median: row::median(nodes),
+                most: all.fold(0.0, f64::max),
+            }
         })
     });
-    let body = move || {
+    let drawn = move || {
         let (from, to) = shown.get();
-        let row_px = scroll.get().2;
-        let rows = page.rows.get();
-        let total = rows.len();
-        let columns = page.columns.get();
-        let peers = row::Peers {
-            columns: &columns,
-            median: median.get(),
-            most: most.get(),
-        };
-        let span = columns.len() + 1;
-        let drawn = store.nodes.with(|n| {
-            let nodes = n.value.as_deref().unwrap_or_default();
-            rows.get(from..to.min(total))
-                .unwrap_or_default()
-                .iter()
-                .filter_map(|at| nodes.get(*at))
-                .map(|node| row::view(store, node, &peers))
-                .collect_view()
-        });
-        let space = |rows: usize| {
-            (rows > 0).then(|| view! {
-                <tr class="space" aria-hidden="true"><td colspan=span><svg width="1" height=rows as f64 * row_px></svg></td></tr>
-            })
-        };
-        view! { {space(from)} {drawn} {space(total.saturating_sub(to))} }
+        page.rows.with(|rows| {
+            let seen = rows.get(from..to.min(rows.len()));
+            seen.unwrap_or_default().to_vec()
+        })
     };
+    let space = move |rows: usize| {
+        let (span, height) = (
+            page.columns.with(Vec::len) + 1,
+            rows as f64 * scroll.get().2,
+        );
+        (rows > 0).then(|| {
+            view! {
+                <tr class="space" aria-hidden="true"><td colspan=span><svg width="1" height=height></svg></td></tr>
+            }
+        })
+    };
+    let below = move || page.rows.with(Vec::len).saturating_sub(shown.get().1);
     view! {
         <div class="table-scroll" node_ref=host on:scroll=move |_| measure() tabindex="-1">
-            <table class="table nodes-table" data-testid="nodes-table" aria-rowcount=move || page.rows.with(Vec::len)>
+            <table class="table nodes-table" data-testid="nodes-table" aria-rowcount=move || page.rows.with(Vec::len)
+                on:pointerenter=move |_| page.reader.points(true) on:pointerleave=move |_| page.reader.points(false)
+                on:focusin=move |_| page.reader.focuses(true) on:focusout=move |_| page.reader.focuses(false)>
                 <thead>
                     <tr>{head}</tr>
                     {move || sums_row(store, &page.columns.get())}
                 </thead>
-                <tbody>{body}</tbody>
+                <tbody>
+                    {move || space(shown.get().0)}
+                    <For each=drawn key=String::clone let(id)><row::Row store id peers /></For>
+                    {move || space(below())}
+                </tbody>
             </table>
-            {move || page.rows.with(Vec::is_empty).then(|| view! { <p class="cell calm">"No node matches. " <a href="/nodes">"Show all"</a></p> })}
+            {move || page.rows.with(Vec::is_empty).then(|| view! { <p class="cell calm">"No matching nodes. " <a href="/nodes">"Show all"</a></p> })}
         </div>
         <footer class="page-foot">
-            <span>"Percentiles of the fleet come from merged sketches, not from averages."</span>
+            <span>"Fleet percentiles are computed from all requests, not from averages."</span>
             <span class="grow"></span>
-            <span class="key-hints" aria-hidden="true"><kbd>"J"</kbd> <kbd>"K"</kbd> " move " <kbd>"Enter"</kbd> " open " <kbd>"/"</kbd> " filter " <kbd>"?"</kbd> " all keys"</span>
+            <span class="key-hints" aria-hidden="true"><kbd>"J"</kbd> <kbd>"K"</kbd> " move " <kbd>"Enter"</kbd> " open " <kbd>"/"</kbd> " filter " <kbd>"?"</kbd> " shortcuts"</span>
         </footer>
     }
 }
@@ -155,10 +153,7 @@ fn sums_row(store: Store, columns: &[Column]) -> AnyView {
     let sums: Sums = store
         .nodes
         .with(|n| nodes::sums(n.value.as_deref().unwrap_or_default(), now_ms));
-    let running = store.newest.with(|n| {
-        let newest = n.value.as_ref().and_then(Option::as_ref);
-        newest.is_some_and(|n| rollout::is_running(&n.rollout))
-    });
+    let running = store.is_publishing();
     let cells = columns
         .iter()
         .skip(Column::FIXED)
@@ -175,13 +170,13 @@ fn sums_row(store: Store, columns: &[Column]) -> AnyView {
 
 fn sum(store: Store, sums: &Sums, column: Column, running: bool) -> AnyView {
     let content = match column {
-        Column::Configuration => sums
-            .desired
+        Column::Configuration => store
+            .rollout()
             .map_or_else(
                 || "no version".to_owned(),
-                |v| {
-                    let applied = format::of(sums.applied as u64, sums.total as u64);
-                    format!("{applied} on v{v}")
+                |(version, now)| {
+                    let applied = format::of(now.applied.into(), now.total.into());
+                    format!("{applied} on v{version}")
                 },
             )
             .into_any(),
@@ -192,7 +187,7 @@ fn sum(store: Store, sums: &Sums, column: Column, running: bool) -> AnyView {
         Column::P99 => row::latency(store.now.get().latency.p99_ms),
         Column::Cpu => sums
             .cpu_percent
-            .map_or_else(row::none, |p| row::with_unit(fixed(p, 0), "%")),
+            .map_or_else(row::none, |p| row::with_unit(format!("{p:.0}"), "%")),
         Column::Memory => sums.memory_bytes.map_or_else(row::none, row::bytes),
         Column::Lease => sums
             .lease_left_ms

@@ -5,8 +5,8 @@ use crate::pages::configuration::verification;
 use crate::pure::{clock, format, rollout};
 use crate::ui::cell;
 use crate::ui::command::Command;
-use crate::view::prelude::*;
 use krakend_api::RolloutProgress;
+use leptos::prelude::*;
 
 /// Nodes drawn one by one; beyond, in proportion.
 const BOXES: u32 = 24;
@@ -16,12 +16,11 @@ const WIDTH: f64 = 320.0;
 #[component]
 pub fn ConfigurationCell(store: Store) -> impl IntoView {
     let title = move || {
-        store
-            .newest
-            .with(|n| match n.value.as_ref().and_then(Option::as_ref) {
-                Some(n) if rollout::is_running(&n.rollout) => format!("Publishing v{}", n.number),
-                _ => "Configuration".to_owned(),
-            })
+        let running = store.rollout().filter(|(_, p)| rollout::is_running(p));
+        running.map_or_else(
+            || "Configuration".to_owned(),
+            |(version, _)| format!("Publishing v{version}"),
+        )
     };
     view! {
         <section class="cell" aria-labelledby="configuration-title">
@@ -36,23 +35,24 @@ pub fn ConfigurationCell(store: Store) -> impl IntoView {
 
 fn nothing() -> impl IntoView {
     view! {
-        <p class="text">"No version yet. Nodes answer 503 until one is published: " <a href="/configuration/editor">"publish the first version"</a> ", or from a shell"</p>
+        <p class="text">"No version published yet. Nodes answer 503 until then. " <a href="/configuration/editor">"Publish the first version"</a> " here, or from the command line:"</p>
         <Command text="krakend-cluster-manager config publish krakend.json" />
     }
 }
 
 fn version(store: Store, newest: &Newest) -> impl IntoView + use<> {
-    let progress = newest.rollout.clone();
+    let now = store.rollout().map(|(_, progress)| progress);
+    let progress = now.unwrap_or_else(|| newest.rollout.clone());
     let running = rollout::is_running(&progress);
     let published = clock::parse(&newest.published_at);
     let (number, unit) = if running {
         (
             format::integer(progress.applied.into()),
-            format!("of {} applied", format::nodes(progress.total)),
+            format!("of {} updated", format::nodes(progress.total)),
         )
     } else {
         let on = if progress.total == 0 {
-            "no node holds a seat".to_owned()
+            "no nodes yet".to_owned()
         } else {
             format!(
                 "on {} of {}",

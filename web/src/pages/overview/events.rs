@@ -4,8 +4,8 @@ use crate::data::store::Store;
 use crate::pure::{clock, event};
 use crate::ui::cell;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::Event;
+use leptos::prelude::*;
 
 /// Fills a tall screen; where there is less room fewer are seen.
 const SHOWN: usize = 24;
@@ -23,7 +23,7 @@ pub fn EventsCell(store: Store) -> impl IntoView {
 
 fn list(store: Store, events: &[Event]) -> AnyView {
     if events.is_empty() {
-        return view! { <p class="calm">"Nothing has happened yet."</p> }.into_any();
+        return view! { <p class="calm">"No events yet."</p> }.into_any();
     }
     let rows = events
         .iter()

@@ -5,8 +5,8 @@ use crate::pure::event::Mark;
 use crate::pure::{clock, format};
 use crate::ui::cell;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
 use krakend_api::{License, LicenseState, NodeState};
+use leptos::prelude::*;
 
 /// Seats drawn one by one; beyond, in proportion.
 const BOXES: u32 = 30;
@@ -60,23 +60,28 @@ fn body(store: Store, license: &License, silent: u32) -> impl IntoView + use<> {
         ),
         (_, Some(days)) => (
             format::integer(days.unsigned_abs()),
-            if days < 0 { "days over" } else { "days left" }.to_owned(),
+            if days < 0 {
+                "days since it expired"
+            } else {
+                "days left"
+            }
+            .to_owned(),
         ),
         (_, None) => (
             format::integer(license.max_nodes.into()),
-            "seats, no end date".to_owned(),
+            "seats, never expires".to_owned(),
         ),
     };
     let (mark, word, tone) = match license.state {
         LicenseState::Valid => (Mark::Applied, "valid", "tag ok"),
         LicenseState::Expiring => (Mark::Expiring, "expiring", "tag warn"),
-        LicenseState::Grace => (Mark::Expiring, "in grace", "tag warn"),
-        LicenseState::Free => (Mark::Pending, "free limits", "tag"),
+        LicenseState::Grace => (Mark::Expiring, "grace period", "tag warn"),
+        LicenseState::Free => (Mark::Pending, "free", "tag"),
     };
     let mut use_text = format::of(license.seats_used.into(), license.max_nodes.into()) + " in use";
     if license.over_by > 0 {
         let over = format::integer(license.over_by.into());
-        use_text += &format!(", over by {over}: nobody new is let in");
+        use_text += &format!(", {over} over the limit: new nodes cannot join");
     }
     let text = after(store, license);
     view! {
@@ -97,7 +102,12 @@ fn body(store: Store, license: &License, silent: u32) -> impl IntoView + use<> {
 fn unverified(license: &License) -> Option<String> {
     let failed = license.checks.iter().filter(|it| it.problem.is_some());
     let names: Vec<_> = failed.map(|it| it.manager.as_str()).collect();
-    (!names.is_empty()).then(|| format!("Not verified by {}: see the alarms.", names.join(", ")))
+    (!names.is_empty()).then(|| {
+        format!(
+            "Verification failed on {}. See the alarms.",
+            names.join(", ")
+        )
+    })
 }
 
 /// What happens next, in one sentence.
@@ -107,7 +117,7 @@ fn after(store: Store, license: &License) -> String {
         Some(store.zone().day(at, store.now_ms()))
     };
     let free = format!(
-        "the free limits of {}",
+        "the free limit of {}",
         format::nodes(license.free_max_nodes)
     );
     match (
@@ -115,14 +125,16 @@ fn after(store: Store, license: &License) -> String {
         day(&license.expires_at),
         day(&license.grace_ends_at),
     ) {
-        (LicenseState::Free, ..) => "Traffic of seated nodes does not stop.".to_owned(),
+        (LicenseState::Free, ..) => "Running nodes keep serving traffic.".to_owned(),
         (LicenseState::Grace, _, Some(end)) => {
-            format!("Grace ends on {end}, then {free}. Traffic does not stop.")
+            format!("Grace period until {end}, then {free}. Traffic is not affected.")
         }
         (_, Some(end), Some(grace)) => {
-            format!("After {end}: grace until {grace}, then {free}. Traffic does not stop.")
+            format!(
+                "Expires {end}, then grace period until {grace}, then {free}. Traffic is not affected."
+            )
         }
-        (_, Some(end), None) => format!("After {end}: {free}. Traffic does not stop."),
+        (_, Some(end), None) => format!("Expires {end}, then {free}. Traffic is not affected."),
         _ => String::new(),
     }
 }

@@ -5,12 +5,13 @@ use crate::data::store::Store;
 use crate::pages::nodes::row;
 use crate::pure::event::Mark;
 use crate::pure::rollout::{self, Step};
+use crate::pure::state;
 use crate::pure::{clock, format};
 use crate::ui::cell;
 use crate::ui::command::Command;
-use crate::ui::mark::{self, MarkIcon};
-use crate::view::prelude::*;
+use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, NodeState};
+use leptos::prelude::*;
 
 /// Nodes in the grid. The rest is counted.
 const SHOWN: usize = 60;
@@ -30,7 +31,7 @@ pub fn NodesCell(store: Store) -> impl IntoView {
             </div>
             {cell::remote(store.nodes, move |nodes: &Vec<Node>| grid(store, nodes))}
             <div class="key-row">
-                {[(Mark::Active, "active"), (Mark::Unreachable, "unreachable"), (Mark::Down, "down"), (Mark::Applied, "applied"), (Mark::Applying, "applying"), (Mark::Held, "held")]
+                {[(Mark::Active, "active"), (Mark::Unreachable, "unreachable"), (Mark::Down, "down"), (Mark::Applied, "applied"), (Mark::Applying, "applying"), (Mark::Held, "pending")]
                     .into_iter()
                     .map(|(mark, word)| view! { <span><MarkIcon mark /> {word}</span> })
                     .collect_view()}
@@ -44,7 +45,7 @@ fn summary(nodes: &[Node]) -> AnyView {
     let states = [NodeState::Active, NodeState::Unreachable, NodeState::Down];
     let mut parts = Vec::new();
     for state in states {
-        let word = mark::of_node(state).1;
+        let word = state::of_node(state).1;
         let count = nodes.iter().filter(|n| n.state == state).count();
         if count > 0 {
             let before = if parts.is_empty() { "" } else { ", " };
@@ -64,7 +65,7 @@ fn grid(store: Store, nodes: &[Node]) -> AnyView {
     if nodes.is_empty() {
         return view! {
             <div class="empty">
-                <p>"A node needs one line, and a join token in its own file. Then it finds everything by itself."</p>
+                <p>"To add a node, give it a join token and the address of one manager."</p>
                 <Command text="echo 'seed: <manager>:7000' | sudo tee -a /etc/krakend/service.yml" />
             </div>
         }
@@ -90,14 +91,14 @@ fn grid(store: Store, nodes: &[Node]) -> AnyView {
 }
 
 fn tile(store: Store, node: &Node, median: Option<f64>) -> impl IntoView + use<> {
-    let (state_mark, state_word) = mark::of_node(node.state);
+    let (state_mark, state_word) = state::of(node);
     let step = rollout::step(node);
     let class = match node.state {
         NodeState::Unreachable => "tile attention",
         NodeState::Down => "tile trouble",
         _ => "tile",
     };
-    let state = state_word.to_owned();
+    let state = state::of_node(node.state).1;
     let version = node
         .applied_version
         .map_or_else(String::new, |v| v.to_string());
@@ -135,7 +136,7 @@ fn foot(store: Store, node: &Node, outlier: bool) -> AnyView {
     );
     if silent {
         let since = clock::parse(&node.state_since);
-        let word = mark::of_node(node.state).1;
+        let word = state::of_node(node.state).1;
         return view! {
             <div class="tile-foot">
                 <span class="word">{word}</span>
@@ -146,6 +147,10 @@ fn foot(store: Store, node: &Node, outlier: bool) -> AnyView {
     }
     if rollout::step(node) == Step::Refused {
         return view! { <div class="tile-foot"><span class="word bad" title=node.refusal.clone()>"refused"</span> <span>{format::rate_text(node.requests_per_s)}</span></div> }.into_any();
+    }
+    let (mark, word) = state::of(node);
+    if mark != Mark::Active {
+        return view! { <div class="tile-foot"><span class="word">{word}</span> <span>{format::rate_text(node.requests_per_s)}</span></div> }.into_any();
     }
     view! {
         <div class="tile-foot">

@@ -9,8 +9,8 @@ use crate::pure::route;
 use crate::pure::series::{self, Input};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
-use crate::view::prelude::*;
 use krakend_api::Statistics;
+use leptos::prelude::*;
 
 const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 1_440 * MINUTE_MS;
@@ -103,7 +103,7 @@ fn on_yesterday(store: Store) -> impl Fn() -> Option<String> {
         let now = store.now.get().requests_per_s?;
         let change = before.with(|b| series::change(now, b.value.as_ref()?))?;
         let time = store.zone().minutes(from());
-        Some(format!("{change} on yesterday, {time}"))
+        Some(format!("{change} vs yesterday, {time}"))
     }
 }
 
@@ -160,10 +160,10 @@ pub fn ErrorsCell(store: Store) -> impl IntoView {
     let ratio = move || store.now.get().error_ratio();
     let text = move || ratio().map_or_else(|| none(store), format::percent);
     let sentence =
-        Signal::derive(move || format!("Failed requests in per cent over time; now {}.", text()));
+        Signal::derive(move || format!("Percentage of failed requests over time; now {}.", text()));
     let rate = move || {
         old_or(store, || match store.now.get().errors_per_s {
-            Some(0.0) => "none failed just now".to_owned(),
+            Some(0.0) => "no errors right now".to_owned(),
             Some(rate) => format!("{} req/s answered 5xx", format::rate(rate)),
             None => String::new(),
         })

@@ -8,9 +8,10 @@ use crate::pure::verdict::{Facts, Tone, Verdict};
 use crate::ui::cell;
 use crate::ui::icon::{Icon, IconView};
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
-const SHOWN: usize = 5;
+/// As many as there is room for beside the sentence: a new alarm pushes nothing down.
+const SHOWN: usize = 3;
 
 /// State and consequence.
 #[component]
@@ -59,10 +60,7 @@ fn linked(store: Store, line: &str) -> AnyView {
 }
 
 fn judge(store: Store) -> Option<Verdict> {
-    let newest = store.newest.with(|n| {
-        let newest = n.value.as_ref().and_then(Option::as_ref);
-        newest.map(|n| (n.number, n.rollout.clone()))
-    });
+    let newest = store.rollout();
     let requests_per_s = store.now.get().requests_per_s;
     let fleet = store.fleet_name.get();
     store.status.with(|status| {
@@ -85,21 +83,29 @@ fn judge(store: Store) -> Option<Verdict> {
 pub fn AttentionCell(store: Store) -> impl IntoView {
     let items = Memo::new(move |_| collect(store));
     let all = RwSignal::new(false);
+    let more = move || {
+        let more = items.with(Vec::len).saturating_sub(SHOWN);
+        let word = match all.get() {
+            true => "Show less".to_owned(),
+            false => format!("Show {} more", format::integer(more as u64)),
+        };
+        (more > 0).then(|| view! { <button type="button" class="link" data-testid="more-attention" on:click=move |_| all.update(|a| *a = !*a)>{word}</button> })
+    };
     view! {
         <section class="cell attention" aria-labelledby="attention-title">
             <h2 id="attention-title">
                 "Needs attention"
                 <span class="count">{move || Some(items.with(Vec::len)).filter(|n| *n > 0).map(|n| format::integer(n as u64))}</span>
+                {more}
             </h2>
             {move || {
                 let mut list = items.get();
                 if list.is_empty() {
                     return match unread(store) {
                         Some(failure) => cell::missing(failure.as_ref()),
-                        None => view! { <p class="calm">"Nothing needs you."</p> },
+                        None => view! { <p class="calm">"All clear"</p> }.into_any(),
                     };
                 }
-                let more = list.len().saturating_sub(SHOWN);
                 if !all.get() {
                     list.truncate(SHOWN);
                 }
@@ -113,11 +119,7 @@ pub fn AttentionCell(store: Store) -> impl IntoView {
                         </a>
                     </li>
                 }).collect_view();
-                let word = if all.get() { "Show fewer".to_owned() } else { format!("and {} more", format::integer(more as u64)) };
-                view! {
-                    <ul>{rows}</ul>
-                    {(more > 0).then(|| view! { <p class="calm"><button type="button" class="link" data-testid="more-attention" on:click=move |_| all.update(|a| *a = !*a)>{word}</button></p> })}
-                }
+                view! { <ul>{rows}</ul> }.into_any()
             }}
         </section>
     }
@@ -141,14 +143,15 @@ fn absent<T: Send + Sync + 'static>(part: RwSignal<Remote<T>>) -> Option<Option<
 
 fn collect(store: Store) -> Vec<attention::Item> {
     let (status, managers, nodes) = (store.status.get(), store.managers.get(), store.nodes.get());
-    let (newest, license) = (store.newest.get(), store.license.get());
-    let newest = newest.value.as_ref().and_then(Option::as_ref);
+    let (newest, license) = (store.rollout(), store.license.get());
     attention::items(&attention::Facts {
         fleet: &store.fleet_name.get(),
         status: status.value.as_ref(),
         managers: managers.value.as_deref().unwrap_or_default(),
         nodes: nodes.value.as_deref().unwrap_or_default(),
-        newest: newest.map(|n| (n.number, &n.rollout)),
+        newest: newest
+            .as_ref()
+            .map(|(version, progress)| (*version, progress)),
         license: license.value.as_ref(),
         now_ms: store.clock_ms.get(),
         zone: store.zone(),

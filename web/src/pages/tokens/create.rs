@@ -3,21 +3,23 @@
 use super::{Token, may};
 use crate::data::api::{self, Failure};
 use crate::data::store::Store;
-use crate::pure::{format, json, token};
+use crate::pure::{format, token};
 use crate::ui::command::Command;
 use crate::ui::control::Segments;
 use crate::ui::dialog::Dialog;
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::Role;
 use leptos::html::Input;
+use leptos::prelude::*;
 use leptos::task::spawn_local;
+use serde_json::json;
 
 const DAY_S: u64 = 86_400;
 const LIVES: [(u64, &str); 4] = [
     (DAY_S, "1 day"),
     (30 * DAY_S, "30 days"),
     (365 * DAY_S, "1 year"),
-    (0, "No end"),
+    (0, "Never"),
 ];
 
 /// What is typed and chosen.
@@ -51,28 +53,19 @@ impl Form {
         };
         let name = text(self.name);
         if name.is_empty() {
-            return Err("Give it a name: who or what uses it.");
+            return Err("Enter a name: who or what uses the token.");
         }
         let fleets = self.fleets.get_untracked();
-        let fleets: Vec<_> = fleets.iter().map(|fleet| json::string(fleet)).collect();
-        let mut members = vec![
-            ("name", json::string(&name)),
-            (
-                "role",
-                json::string(format::role(self.role.get_untracked())),
-            ),
-            ("fleets", format!("[{}]", fleets.join(","))),
-        ];
         let life = Some(self.life.get_untracked()).filter(|life| *life > 0);
-        members.extend(life.map(|life| ("ttl_s", life.to_string())));
-        for (name, field) in [
-            ("requests_per_s", self.rate),
-            ("concurrent", self.concurrent),
-        ] {
-            let limit = token::limit(&text(field))?;
-            members.extend(limit.map(|limit| (name, limit.to_string())));
-        }
-        Ok(json::object(&members))
+        let body = json!({
+            "name": name,
+            "role": self.role.get_untracked(),
+            "fleets": fleets,
+            "ttl_s": life,
+            "requests_per_s": token::limit(&text(self.rate))?,
+            "concurrent": token::limit(&text(self.concurrent))?,
+        });
+        Ok(body.to_string())
     }
 }
 
@@ -98,7 +91,7 @@ pub fn Create(store: Store, open: RwSignal<bool>) -> impl IntoView {
         };
         busy.set(true);
         spawn_local(async move {
-            let answer = api::write("POST", "/v1/tokens", Some(&body), &[]).await;
+            let answer = api::write(Method::POST, "/v1/tokens", Some(&body), &[]).await;
             busy.set(false);
             match answer.and_then(|text| api::parse::<Token>(&text)) {
                 Ok(token) => {
@@ -118,12 +111,12 @@ pub fn Create(store: Store, open: RwSignal<bool>) -> impl IntoView {
                     <p class="label">"Role"</p>
                     <Segments label="Role" choices=vec![(Role::Viewer, "Viewer"), (Role::Operator, "Operator"), (Role::Admin, "Admin")] chosen=form.role choose=move |r| form.role.set(r) />
                     <p class="note">{move || may(form.role.get())}</p>
-                    <p class="label">"Ends after"</p>
-                    <Segments label="Ends after" choices=LIVES.to_vec() chosen=form.life choose=move |l| form.life.set(l) />
+                    <p class="label">"Expires after"</p>
+                    <Segments label="Expires after" choices=LIVES.to_vec() chosen=form.life choose=move |l| form.life.set(l) />
                     <Fleets store chosen=form.fleets />
                     <div class="pair-of-fields">
-                        <label>"Requests a second" <span class="field"><input data-testid="token-rate" node_ref=form.rate inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| wrong.set(None) /></span></label>
-                        <label>"Requests at once" <span class="field"><input data-testid="token-concurrent" node_ref=form.concurrent inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| wrong.set(None) /></span></label>
+                        <label>"Requests per second" <span class="field"><input data-testid="token-rate" node_ref=form.rate inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| wrong.set(None) /></span></label>
+                        <label>"Concurrent requests" <span class="field"><input data-testid="token-concurrent" node_ref=form.concurrent inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| wrong.set(None) /></span></label>
                     </div>
                     <p class="field-note" role="alert">{move || wrong.get()}</p>
                     <div class="dialog-foot">
@@ -132,7 +125,7 @@ pub fn Create(store: Store, open: RwSignal<bool>) -> impl IntoView {
                     </div>
                 }.into_any(),
                 Some(t) => view! {
-                    <p>"The text of " <strong>{t.name.clone()}</strong> ", " {format::role(t.role)} ". " <strong>"It is shown this once."</strong></p>
+                    <p>"Token " <strong>{t.name.clone()}</strong> ", " {format::role(t.role)} ". " <strong>"Copy it now, it won\u{2019}t be shown again."</strong></p>
                     <div data-testid="token-text"><Command text=t.token.clone().unwrap_or_default() /></div>
                     <div class="dialog-foot"><button type="button" class="button primary" data-testid="token-done" on:click=move |_| open.set(false)>"Done"</button></div>
                 }.into_any(),
@@ -164,9 +157,9 @@ fn Fleets(store: Store, chosen: RwSignal<Vec<String>>) -> impl IntoView {
     };
     let note = move || {
         if chosen.with(Vec::is_empty) {
-            "It may change all fleets, as far as its role goes."
+            "Can change all fleets, within its role."
         } else {
-            "It may change these fleets alone, as far as its role goes, and read all."
+            "Can change only these fleets, within its role, and read all."
         }
     };
     view! {

@@ -3,11 +3,11 @@
 use super::{end, revoking};
 use crate::data::resource;
 use crate::data::store::{Ask, Store};
-use crate::pure::{format, order};
+use crate::pure::format;
 use crate::ui::button::{Action, ask};
 use crate::ui::cell;
-use crate::view::prelude::*;
 use krakend_api::{JoinRole, JoinToken, JoinTokenList, Role};
+use leptos::prelude::*;
 
 /// The list, those that still let somebody in first.
 #[component]
@@ -15,7 +15,7 @@ pub fn JoinTokens(store: Store) -> impl IntoView {
     let list = resource::live(store, || "/v1/join-tokens?consistency=stale".to_owned());
     view! {
         <section class="cell flush" aria-labelledby="join-title">
-            <div class="cell-head"><h2 id="join-title">"Join tokens"</h2> <span class="context">"by which nodes and managers join"</span></div>
+            <div class="cell-head"><h2 id="join-title">"Join tokens"</h2> <span class="context">"for new nodes and managers"</span></div>
             {cell::remote(list, move |l: &JoinTokenList| table(store, l))}
         </section>
     }
@@ -23,17 +23,17 @@ pub fn JoinTokens(store: Store) -> impl IntoView {
 
 fn table(store: Store, list: &JoinTokenList) -> AnyView {
     if list.join_tokens.is_empty() {
-        return view! { <p class="calm">"None. " <a href="/nodes">"Add node"</a> " and " <a href="/managers">"Add manager"</a> " make one."</p> }.into_any();
+        return view! { <p class="calm">"None. Create one with " <a href="/nodes">"Add node"</a> " or " <a href="/managers">"Add manager"</a> "."</p> }.into_any();
     }
     let mut sorted: Vec<&JoinToken> = list.join_tokens.iter().collect();
-    order::sort_by(&mut sorted, |a, b| {
+    sorted.sort_by(|a, b| {
         let usable = b.usable.cmp(&a.usable);
         usable.then_with(|| a.expires_at.cmp(&b.expires_at))
     });
     let rows = sorted.into_iter().map(|t| row(store, t)).collect_view();
     view! {
         <table class="table tokens-table" data-testid="join-tokens">
-            <thead><tr><th scope="col">"Lets in"</th><th class="number hide-phone" scope="col">"Used"</th><th class="hide-phone" scope="col">"Created by"</th><th scope="col">"Ends"</th><th class="hide-phone" scope="col">"Id"</th><th><span class="reader">"Actions"</span></th></tr></thead>
+            <thead><tr><th scope="col">"For"</th><th class="number hide-phone" scope="col">"Used"</th><th class="hide-phone" scope="col">"Created by"</th><th scope="col">"Expires"</th><th class="hide-phone" scope="col">"Id"</th><th><span class="reader">"Actions"</span></th></tr></thead>
             <tbody>{rows}</tbody>
         </table>
     }
@@ -55,9 +55,8 @@ fn row(store: Store, t: &JoinToken) -> impl IntoView + use<> {
             Ask {
                 title: format!("Revoke {name}?"),
                 consequence: vec![(
-                    "Nobody joins by it any more.".to_owned(),
-                    "Who has joined stays: nodes and managers have certificates of their own."
-                        .to_owned(),
+                    "It can no longer be used to join.".to_owned(),
+                    "Nodes and managers that have already joined are not affected.".to_owned(),
                 )],
                 typed: None,
                 safe: "Keep it".to_owned(),
@@ -74,7 +73,7 @@ fn row(store: Store, t: &JoinToken) -> impl IntoView + use<> {
             <td class="hide-phone">{t.created_by.clone()}</td>
             <td>{end(store, Some(&t.expires_at), 0)}</td>
             <td class="hide-phone"><code title=t.id.clone()>{short}</code></td>
-            <td class="c-menu"><Action store label=Signal::stored("Revoke".to_owned()) need=Role::Admin class="danger small" testid="revoke-join" run=revoke /></td>
+            <td class="c-menu"><Action store label="Revoke" need=Role::Admin class="danger small" testid="revoke-join" run=revoke /></td>
         </tr>
     }
 }

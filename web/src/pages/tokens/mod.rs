@@ -13,8 +13,9 @@ use crate::ui::cell;
 use crate::ui::command::Command;
 use crate::ui::frame::Head;
 use crate::ui::mark::MarkIcon;
-use crate::view::prelude::*;
+use gloo_net::http::Method;
 use krakend_api::Role;
+use leptos::prelude::*;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -43,9 +44,9 @@ struct TokenList {
 
 fn may(role: Role) -> &'static str {
     match role {
-        Role::Viewer => "reads everything but secrets",
-        Role::Operator => "publishes, rolls back, drains and removes nodes",
-        Role::Admin => "everything: managers, licence, tokens, keys",
+        Role::Viewer => "read everything except secrets",
+        Role::Operator => "publish, roll back, drain and remove nodes",
+        Role::Admin => "manage everything: managers, licence, tokens, keys",
     }
 }
 
@@ -65,21 +66,21 @@ pub fn Tokens(store: Store) -> impl IntoView {
             })
         })
     });
-    let actions = view! { <Action store label=Signal::stored("Create token".to_owned()) need=Role::Admin class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
+    let actions = view! { <Action store label="Create token" need=Role::Admin class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
     view! {
         <Head store title="Tokens" context=count actions />
-        <div class="page-text cell"><p class="text">"A token is kept as its SHA-256: its text is shown once. Revoking one ends its sessions at once. Every write under it is in the " <a href="/events?tab=audit">"audit trail"</a> "."</p></div>
+        <div class="page-text cell"><p class="text">"Tokens are stored as hashes and shown only once. Revoking a token ends its sessions immediately. Every change made with it is in the " <a href="/events?tab=audit">"audit trail"</a> "."</p></div>
         <div class="row row-tokens">
             <div class="stack">
                 <section class="flush" aria-label="Tokens">{cell::remote(list, move |l: &TokenList| table(store, l))}</section>
                 <join::JoinTokens store />
             </div>
             <section class="cell" aria-labelledby="roles-title">
-                <h2 id="roles-title">"What a role may do"</h2>
+                <h2 id="roles-title">"Roles"</h2>
                 <ul class="rows states-list">
                     {[Role::Viewer, Role::Operator, Role::Admin].map(|r| view! { <li><b>{format::role(r)}</b> <span>{may(r)}</span></li> }).into_iter().collect_view()}
                 </ul>
-                <p class="note">"Each includes the ones above it. For machines, give a token of its own to each, with an end."</p>
+                <p class="note">"Each role includes the ones above it. Give every machine its own token with an expiry date."</p>
                 <Command text="krakend-cluster-manager token create ci --role operator --ttl 90d" />
             </section>
         </div>
@@ -89,13 +90,11 @@ pub fn Tokens(store: Store) -> impl IntoView {
 
 fn table(store: Store, list: &TokenList) -> impl IntoView + use<> {
     let mut sorted = list.tokens.clone();
-    crate::pure::order::sort_by(&mut sorted, |a, b| {
-        b.role.cmp(&a.role).then_with(|| a.name.cmp(&b.name))
-    });
+    sorted.sort_by(|a, b| b.role.cmp(&a.role).then_with(|| a.name.cmp(&b.name)));
     let rows = sorted.into_iter().map(|t| row(store, t)).collect_view();
     view! {
         <table class="table tokens-table" data-testid="tokens">
-            <thead><tr><th scope="col">"Name"</th><th scope="col">"Role"</th><th class="hide-phone" scope="col">"Fleets"</th><th class="hide-phone" scope="col">"Limits"</th><th class="hide-phone" scope="col">"Created by"</th><th scope="col">"Ends"</th><th class="hide-phone" scope="col">"Id"</th><th><span class="reader">"Actions"</span></th></tr></thead>
+            <thead><tr><th scope="col">"Name"</th><th scope="col">"Role"</th><th class="hide-phone" scope="col">"Fleets"</th><th class="hide-phone" scope="col">"Limits"</th><th class="hide-phone" scope="col">"Created by"</th><th scope="col">"Expires"</th><th class="hide-phone" scope="col">"Id"</th><th><span class="reader">"Actions"</span></th></tr></thead>
             <tbody>{rows}</tbody>
         </table>
     }
@@ -109,13 +108,13 @@ fn row(store: Store, t: Token) -> impl IntoView {
     let (id, name) = (t.id.clone(), t.name.clone());
     let revoke = move || {
         let mut consequence = vec![(
-            "Whoever uses it is locked out at once.".to_owned(),
-            "Programs with it fail from the next request on.".to_owned(),
+            "Access ends immediately.".to_owned(),
+            "Programs that use it fail on their next request.".to_owned(),
         )];
         if mine {
             consequence.push((
-                "You are signed in with a token of this name:".to_owned(),
-                "if it is this one, this page ends, too.".to_owned(),
+                "You are signed in with a token of this name.".to_owned(),
+                "If it is this one, you will be signed out.".to_owned(),
             ));
         }
         ask(
@@ -140,7 +139,7 @@ fn row(store: Store, t: Token) -> impl IntoView {
             <td class="hide-phone">{t.created_by.clone()}</td>
             <td>{end(store, t.expires_at.as_deref(), SOON_MS)}</td>
             <td class="hide-phone"><code title=t.id.clone()>{format::short_id(&t.id).to_owned()}</code></td>
-            <td class="c-menu"><Action store label=Signal::stored("Revoke".to_owned()) need=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
+            <td class="c-menu"><Action store label="Revoke" need=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
         </tr>
     }
 }
@@ -150,8 +149,8 @@ fn end(store: Store, expires_at: Option<&str>, soon_ms: i64) -> AnyView {
     let now = store.now_ms();
     let end = expires_at.and_then(clock::parse);
     let words = match end {
-        None => "no end".to_owned(),
-        Some(at) if at <= now => "over".to_owned(),
+        None => "never".to_owned(),
+        Some(at) if at <= now => "expired".to_owned(),
         Some(at) => format!("in {}", format::duration(at - now)),
     };
     let soon = end.is_some_and(|at| at - now < soon_ms);
@@ -163,6 +162,10 @@ fn revoking(id: &str, said: String) -> Act {
     let path = format!("/v1/tokens/{}", route::encode(id));
     Arc::new(move || {
         let (path, said) = (path.clone(), said.clone());
-        Box::pin(async move { api::write("DELETE", &path, None, &[]).await.map(|_| said) })
+        Box::pin(async move {
+            api::write(Method::DELETE, &path, None, &[])
+                .await
+                .map(|_| said)
+        })
     })
 }

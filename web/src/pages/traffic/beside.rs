@@ -5,8 +5,8 @@ use crate::data::store::Store;
 use crate::pages::node_parts::{backends_table, error_share, latency, row_link};
 use crate::pure::{backend, format, series};
 use crate::ui::cell;
-use crate::view::prelude::*;
-use krakend_api::Statistics;
+use krakend_api::{BackendTotals, Statistics};
+use leptos::prelude::*;
 
 /// How many there is room for, and how many where the names of backends take a line of their own.
 const FEW: usize = 5;
@@ -21,17 +21,30 @@ fn few(s: &Statistics) -> usize {
 
 #[component]
 pub(super) fn BackendsCell(store: Store, page: View) -> impl IntoView {
-    let about = move || (!page.endpoint.with(String::is_empty)).then_some("of all endpoints");
+    let about = move || match (page.endpoint.with(String::is_empty), page.configured.get()) {
+        (true, _) => None,
+        (false, Some(_)) => Some("of this endpoint, with calls from others"),
+        (false, None) => Some("of all endpoints"),
+    };
     view! {
-        <section class="cell flush backends" aria-labelledby="backends-title">
+        <section class="cell flush backends" aria-labelledby="backends-title"
+            on:pointerenter=move |_| page.backends.reader.points(true) on:pointerleave=move |_| page.backends.reader.points(false)
+            on:focusin=move |_| page.backends.reader.focuses(true) on:focusout=move |_| page.backends.reader.focuses(false)>
             <div class="cell-head"><h2 id="backends-title">"Backends"</h2> <span class="context">{about}</span></div>
             {cell::remote(page.statistics, move |s: &Statistics| {
                 let seconds = series::counted_s(s, store.now_ms());
                 let query = store.place.with_untracked(|place| place.query.clone());
+                let mut backends = s.backends.clone();
+                let configured = page.configured.get();
+                if let Some(endpoint) = &configured {
+                    backends.retain(|it| endpoint.calls(it));
+                }
+                let key = |it: &BackendTotals| format!("{}{}", it.host, it.url_pattern);
+                page.backends.arrange(&mut backends, key, page.order.get(), &s.to);
                 let room = few(s);
-                let few = s.backends.get(..room).filter(|_| !page.all_backends.get());
+                let few = backends.get(..room).filter(|_| !page.all_backends.get());
                 let table = backends_table(
-                    few.unwrap_or(&s.backends),
+                    few.unwrap_or(&backends),
                     &["Calls/s", "Errors", "p99"],
                     &query,
                     &|b| strip(store, page, s, &b.points, &b.url_pattern),
@@ -41,8 +54,11 @@ pub(super) fn BackendsCell(store: Store, page: View) -> impl IntoView {
                         latency(b.latency.p99_ms),
                     ],
                 );
-                let all = s.backends.len().max(s.detail.backends as usize);
-                view! { {table} {more(page.all_backends, all.saturating_sub(room), "backends")} }
+                let all = match configured {
+                    Some(_) => backends.len(),
+                    None => backends.len().max(s.detail.backends as usize),
+                };
+                view! { {table} {more(page.all_backends, all.saturating_sub(room), "backend")} }
             })}
         </section>
     }
@@ -63,7 +79,7 @@ pub(super) fn ErrorsCell(store: Store, page: View) -> impl IntoView {
             {cell::remote(page.statistics, move |s: &Statistics| {
                 let failed = s.totals.status_4xx + s.totals.status_5xx;
                 if s.top_errors.is_empty() {
-                    let text = if failed == 0 { "No errors in this range.".to_owned() } else { format!("{} failed requests; this manager does not tell them apart.", format::integer(failed)) };
+                    let text = if failed == 0 { "No errors in this range.".to_owned() } else { format!("{} failed requests; this manager does not break them down.", format::integer(failed)) };
                     return view! { <p class="calm">{text}</p> }.into_any();
                 }
                 let most = s.top_errors.iter().map(|e| e.requests).max().unwrap_or(1).max(1);
@@ -81,7 +97,7 @@ pub(super) fn ErrorsCell(store: Store, page: View) -> impl IntoView {
                     }
                 }).collect_view();
                 let rest = s.top_errors.len().saturating_sub(room);
-                view! { <ul class="top-errors">{rows}</ul> {more(all, rest, "kinds of errors")} }.into_any()
+                view! { <ul class="top-errors">{rows}</ul> {more(all, rest, "error")} }.into_any()
             })}
         </section>
     }

@@ -8,7 +8,7 @@ use crate::pure::{clock, format};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
 use crate::ui::control::Segments;
-use crate::view::prelude::*;
+use leptos::prelude::*;
 
 fn made(store: Store, page: View, make: fn(&Input<'_>) -> Chart) -> Chart {
     let moments = store.moments();
@@ -134,7 +134,7 @@ pub(super) fn RequestsCell(store: Store, page: View) -> impl IntoView {
     };
     let segments = move || {
         let choices = vec![(Counted::Requests, "Requests"), (Counted::Bytes, "Bytes")];
-        (counted.get() != Counted::Calls).then(|| view! { <Segments label="What the chart counts" choices chosen choose=move |c| chosen.set(c) /> })
+        (counted.get() != Counted::Calls).then(|| view! { <Segments label="Chart shows" choices chosen choose=move |c| chosen.set(c) /> })
     };
     let readout = move || {
         let names = counted.get().lines();

@@ -2,8 +2,8 @@
 
 mod beside;
 mod charts;
-mod endpoints;
 mod range;
+mod table;
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,16 @@ use crate::data::choices::step;
 use crate::data::navigation;
 use crate::data::resource;
 use crate::data::store::{Remote, Store};
+use crate::pure::endpoints::{self, Endpoint};
 use crate::pure::heat::{self, Measure};
 use crate::pure::route::{self, Place};
 use crate::pure::{clock, format, series};
 use crate::ui::control::{Choice, Ranges};
 use crate::ui::frame::Head;
 use crate::ui::heat::{Strip, WIDTH};
-use crate::view::prelude::*;
-use krakend_api::{SeriesPoint, Statistics};
+use crate::ui::reader::Still;
+use krakend_api::{SeriesPoint, Statistics, Version};
+use leptos::prelude::*;
 
 const FEW: usize = 12;
 const TOP: usize = 50;
@@ -34,12 +36,16 @@ struct View {
     charted: Memo<Option<Statistics>>,
     /// The stretch that the address names.
     named: Memo<Option<(i64, i64)>>,
+    endpoints: Still,
+    backends: Still,
     measure: RwSignal<Measure>,
     /// How endpoints are ordered, from the address, too.
     order: Memo<&'static str>,
     /// The endpoint, or else the backend that the address names.
     endpoint: Memo<String>,
     backend: Memo<String>,
+    /// The same endpoint in the newest version, which knows its backends.
+    configured: Memo<Option<Endpoint>>,
     all_endpoints: RwSignal<bool>,
     all_backends: RwSignal<bool>,
 }
@@ -68,7 +74,8 @@ pub fn Traffic(store: Store) -> impl IntoView {
                 (range.to_string(), step(range), String::new(), String::new())
             }
         };
-        let top = if all_endpoints.get() || all_backends.get() {
+        let of_one = endpoint.with(|it| !it.is_empty());
+        let top = if of_one || all_endpoints.get() || all_backends.get() {
             ALL
         } else {
             TOP
@@ -95,14 +102,30 @@ pub fn Traffic(store: Store) -> impl IntoView {
         let calls = !backend.with(String::is_empty);
         statistics.with(|s| s.value.as_ref().map(|s| series::charted(s, calls)))
     });
+    let document =
+        resource::once::<Version>(store, move || match endpoint.with(String::is_empty) {
+            true => String::new(),
+            false => store.newest_version(),
+        });
+    let configured = Memo::new(move |_| {
+        let is = |it: &Endpoint| it.path == endpoint.get() && it.method == method.get();
+        document.with(|d| {
+            endpoints::of(&d.value.as_ref()?.document)
+                .into_iter()
+                .find(is)
+        })
+    });
     let page = View {
         statistics,
         charted,
         named,
+        endpoints: Still::new(),
+        backends: Still::new(),
         measure: RwSignal::new(Measure::P99),
         order,
         endpoint,
         backend,
+        configured,
         all_endpoints,
         all_backends,
     };
@@ -147,7 +170,7 @@ pub fn Traffic(store: Store) -> impl IntoView {
             <charts::LatencyCell store page />
         </div>
         <div class="row row-traffic">
-            <endpoints::EndpointsCell store page />
+            <table::EndpointsCell store page />
             <div class="stack">
                 <beside::BackendsCell store page />
                 <beside::ErrorsCell store page />
@@ -203,9 +226,14 @@ fn strip(
 }
 
 /// How many rows are left out, and the button that shows them.
-fn more(all: RwSignal<bool>, rest: usize, what: &'static str) -> Option<AnyView> {
+fn more(all: RwSignal<bool>, rest: usize, noun: &'static str) -> Option<AnyView> {
+    let what = if rest == 1 {
+        noun.to_owned()
+    } else {
+        format!("{noun}s")
+    };
     (rest > 0).then(|| view! {
         <p class="cell more-rows">{move || if all.get() { String::new() } else { format!("{} more {what} ", format::integer(rest as u64)) }}
-            <button type="button" class="link" on:click=move |_| all.update(|a| *a = !*a)>{move || if all.get() { "Show fewer" } else { "Show all" }}</button></p>
+            <button type="button" class="link" on:click=move |_| all.update(|a| *a = !*a)>{move || if all.get() { "Show less" } else { "Show all" }}</button></p>
     }.into_any())
 }

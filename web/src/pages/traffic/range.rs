@@ -6,8 +6,8 @@ use crate::pure::clock;
 use crate::pure::route::Place;
 use crate::ui::dialog::Dialog;
 use crate::ui::icon::{Icon, IconView};
-use crate::view::prelude::*;
 use leptos::html::Input;
+use leptos::prelude::*;
 
 /// The longest that the managers answer for.
 const LONGEST_MS: i64 = 31 * 86_400_000;
@@ -40,10 +40,10 @@ pub fn Between(store: Store, named: Memo<Option<(i64, i64)>>) -> impl IntoView {
         format!("{} to {}", zone.moment(from, now), zone.moment(to, now))
     };
     view! {
-        <button type="button" class="button hide-phone" data-testid="between" title="Another time" aria-pressed=move || named.get().is_some().to_string() aria-haspopup="dialog" on:click=move |_| open.set(true)>
+        <button type="button" class="button hide-phone" data-testid="between" title="Custom time range" aria-pressed=move || named.get().is_some().to_string() aria-haspopup="dialog" on:click=move |_| open.set(true)>
             {label} <IconView icon=Icon::Down />
         </button>
-        <Dialog open title="Traffic between two times">
+        <Dialog open title="Custom time range">
             <Fields store named open />
         </Dialog>
     }
@@ -65,7 +65,7 @@ fn Fields(store: Store, named: Memo<Option<(i64, i64)>>, open: RwSignal<bool>) -
     let apply = move |_| {
         let problem = match (read(from), read(to)) {
             (Some(from), Some(to)) => problem(from, to, store.now_ms()),
-            _ => Some("Give both times."),
+            _ => Some("Enter both times."),
         };
         wrong.set(problem);
         if let (None, Some(from), Some(to)) = (problem, read(from), read(to)) {
@@ -81,23 +81,23 @@ fn Fields(store: Store, named: Memo<Option<(i64, i64)>>, open: RwSignal<bool>) -
         <p class="field-note" role="alert">{move || wrong.get()}</p>
         <div class="dialog-foot">
             {named.get_untracked().is_some().then(|| view! {
-                <button type="button" class="button" data-testid="live-range" on:click=move |_| { open.set(false); go(store, None); }>"Up to now"</button>
+                <button type="button" class="button" data-testid="live-range" on:click=move |_| { open.set(false); go(store, None); }>"Back to live"</button>
             })}
             <span class="grow"></span>
             <button type="button" class="button" on:click=move |_| open.set(false)>"Cancel"</button>
-            <button type="button" class="button primary" data-testid="apply-range" on:click=apply>"Show"</button>
+            <button type="button" class="button primary" data-testid="apply-range" on:click=apply>"Apply"</button>
         </div>
     }
 }
 
 fn problem(from: i64, to: i64, now: i64) -> Option<&'static str> {
     if to - from < SHORTEST_MS {
-        return Some("The second time must be a minute or more after the first.");
+        return Some("The range must be at least 1 minute.");
     }
     if to - from > LONGEST_MS {
-        return Some("At most 31 days at once.");
+        return Some("The range cannot exceed 31 days.");
     }
-    (from > now).then_some("That is still to come.")
+    (from > now).then_some("The range starts in the future.")
 }
 
 fn go(store: Store, named: Option<(i64, i64)>) {

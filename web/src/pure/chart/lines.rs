@@ -1,7 +1,6 @@
 //! The lines themselves, and the labels at their ends.
 
-use super::{Axis, DrawnSeries, Sample, Series, fixed, polyline};
-use crate::pure::order;
+use super::{Axis, DrawnSeries, Sample, Series, polyline};
 
 /// Stretches of samples that touch each other.
 fn runs(samples: &[Sample]) -> Vec<Vec<(Sample, f64)>> {
@@ -24,7 +23,7 @@ fn runs(samples: &[Sample]) -> Vec<Vec<(Sample, f64)>> {
 
 pub(super) fn draw_series(series: &Series, x: &Axis, y: &Axis) -> DrawnSeries {
     let (mut line, mut area, mut last) = (String::new(), String::new(), None);
-    let ground = fixed(y.from_px, 1);
+    let ground = format!("{:.1}", y.from_px);
     for run in runs(&series.samples) {
         let mut points: Vec<(f64, f64)> = Vec::with_capacity(run.len() + 2);
         if let Some((first, value)) = run.first() {
@@ -45,9 +44,8 @@ pub(super) fn draw_series(series: &Series, x: &Axis, y: &Axis) -> DrawnSeries {
         let stretch = polyline(&points);
         if let (true, Some(first), Some(end)) = (series.area, points.first(), points.last()) {
             area.push_str(&format!(
-                "{stretch}L{} {ground}L{} {ground}Z",
-                fixed(end.0, 1),
-                fixed(first.0, 1)
+                "{stretch}L{:.1} {ground}L{:.1} {ground}Z",
+                end.0, first.0
             ));
         }
         line.push_str(&stretch);
@@ -72,7 +70,7 @@ pub(super) fn spread_labels(series: &mut [DrawnSeries], top: f64, bottom: f64) {
         .collect();
     let height = |s: &DrawnSeries| s.end.as_ref().map_or(0.0, |e| e.1);
     // Percentiles are ordered; on equal heights the later series lies higher.
-    order::sort_by(&mut order, |a, b| {
+    order.sort_by(|a, b| {
         height(&series[*a])
             .total_cmp(&height(&series[*b]))
             .then(b.cmp(a))

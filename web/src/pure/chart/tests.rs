@@ -219,7 +219,7 @@ fn a_dot_lies_on_its_line() {
     let chart = chart(&[Some(1.0), None, Some(3.0)]);
     let drawing = chart.draw(600.0, 154.0);
     let dots = chart.dots(&drawing, 2 * MINUTE + 1);
-    let point = format!("L{} {}", fixed(dots[0].1, 1), fixed(dots[0].2, 1));
+    let point = format!("L{:.1} {:.1}", dots[0].1, dots[0].2);
     assert!(drawing.series[0].line.contains(&point), "{point}");
     assert!(chart.dots(&drawing, MINUTE + 1).is_empty());
 }

@@ -50,9 +50,9 @@ fn judge(status: &GroupStatus, nodes: &[Node]) -> Verdict {
 #[test]
 fn a_healthy_fleet_is_said_in_one_sentence() {
     let verdict = judge(&status(), &[node("a"), node("b"), node("c")]);
-    assert_eq!(verdict.title, "Serving traffic. All three nodes answer.");
+    assert_eq!(verdict.title, "Serving traffic. All 3 nodes are up.");
     assert_eq!(verdict.tone, Tone::Good);
-    assert_eq!(verdict.lines[0], "All of them run v1.");
+    assert_eq!(verdict.lines[0], "All run v1.");
 }
 
 #[test]
@@ -61,12 +61,15 @@ fn a_silent_node_is_named_with_what_happens_next() {
     silent.state = NodeState::Unreachable;
     silent.down_at = Some("2026-11-17T13:38:00Z".to_owned());
     let verdict = judge(&status(), &[node("a"), silent, node("b")]);
-    assert_eq!(verdict.title, "Serving traffic. One node does not answer.");
+    assert_eq!(verdict.title, "Serving traffic. 1 node is unreachable.");
     assert_eq!(
         verdict.lines[0],
-        "gw-par-3 has been silent for 3 min 12 s. Its seat is kept. Unless it answers, it counts as down at 14:38:00."
+        "No contact with gw-par-3 for 3 min 12 s. Its seat is kept. It will be marked down at 14:38:00."
     );
-    assert_eq!(verdict.lines[1], "The other 2 nodes carry the traffic.");
+    assert_eq!(
+        verdict.lines[1],
+        "The other 2 nodes are handling the traffic."
+    );
 }
 
 #[test]
@@ -75,7 +78,7 @@ fn nodes_that_are_down_are_counted() {
     nodes[0].state = NodeState::Down;
     nodes[1].state = NodeState::Down;
     let verdict = judge(&status(), &nodes);
-    assert_eq!(verdict.title, "Serving traffic. Two nodes are down.");
+    assert_eq!(verdict.title, "Serving traffic. 2 nodes are down.");
     assert_eq!(verdict.mark, Mark::Down);
 }
 
@@ -87,22 +90,19 @@ fn a_lost_leader_comes_before_everything_else() {
     let verdict = judge(&lost, &[node("a")]);
     assert_eq!(
         verdict.title,
-        "No leader. 2 of 3 managers must reach each other."
+        "No leader: 2 of 3 managers must be connected."
     );
     assert_eq!(verdict.tone, Tone::Bad);
 }
 
 #[test]
-fn a_missing_manager_says_what_else_may_be_lost() {
+fn a_missing_manager_says_what_else_may_fail() {
     let mut two = status();
     two.reachable_voters = 2;
     two.can_lose = 0;
     let verdict = judge(&two, &[node("a"), node("b")]);
-    assert_eq!(
-        verdict.title,
-        "Serving traffic. One manager does not answer."
-    );
-    assert!(verdict.lines[0].starts_with("No further manager may be lost"));
+    assert_eq!(verdict.title, "Serving traffic. 1 manager is unreachable.");
+    assert!(verdict.lines[0].starts_with("If another one fails"));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_refusal_repeats_the_gateways_own_words() {
     refusing.desired_version = Some(40);
     refusing.refusal = Some("unknown namespace".to_owned());
     let verdict = judge(&status(), &[refusing, node("b")]);
-    assert_eq!(verdict.title, "Serving traffic. One node refused v40.");
+    assert_eq!(verdict.title, "Serving traffic. 1 node refused v40.");
     assert_eq!(verdict.lines[0], "gw-fra-1: unknown namespace");
 }
 
@@ -127,7 +127,7 @@ fn nothing_is_called_serving_without_traffic() {
         now_ms: 0,
         zone: Zone::default(),
     });
-    assert_eq!(verdict.title, "No traffic right now. All two nodes answer.");
+    assert_eq!(verdict.title, "No traffic right now. All 2 nodes are up.");
     assert_eq!(
         judge(&status(), &[]).title,
         "No nodes yet. Nothing serves traffic."
@@ -177,7 +177,7 @@ fn a_fleet_without_the_endpoints_that_clients_want_does_not_serve_them() {
     assert_eq!(verdict.tone, Tone::Bad);
     outage.alarms[0].kind = "traffic-fallen".to_owned();
     let verdict = judge(&outage, &[node("a")]);
-    assert_eq!(verdict.title, "Hardly any traffic comes in.");
+    assert_eq!(verdict.title, "Hardly any traffic is coming in.");
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn an_alarm_is_never_behind_a_sentence_that_all_is_well() {
     let mut alarmed = status();
     alarmed.alarms.push(alarm("disk-low", "the disk is full"));
     let verdict = judge(&alarmed, &[node("a")]);
-    assert_eq!(verdict.title, "Serving traffic. One alarm wants you.");
+    assert_eq!(verdict.title, "Serving traffic. 1 alarm needs attention.");
     assert_eq!(verdict.tone, Tone::Warning);
     assert_eq!(verdict.lines[0], "The disk is full.");
 }
@@ -200,7 +200,7 @@ fn an_alarm_of_another_fleet_does_not_set_the_sentence() {
         });
     }
     let verdict = judge(&alarmed, &[node("a"), node("b")]);
-    assert_eq!(verdict.title, "Serving traffic. All two nodes answer.");
+    assert_eq!(verdict.title, "Serving traffic. All 2 nodes are up.");
     alarmed.alarms[0].fleet = Some("default".to_owned());
     assert_eq!(judge(&alarmed, &[node("a")]).tone, Tone::Bad);
 }
@@ -212,6 +212,6 @@ fn a_drained_node_is_not_forgotten() {
     let verdict = judge(&status(), &[drained, node("b")]);
     assert_eq!(
         verdict.lines[1],
-        "One of them is drained and takes no new traffic."
+        "1 node is drained and takes no new traffic."
     );
 }

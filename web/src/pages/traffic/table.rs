@@ -1,17 +1,19 @@
 //! Endpoints with their heat.
 
+use std::cmp::Reverse;
+
 use super::{FEW, View, more, span, strip};
 use crate::data::navigation;
 use crate::data::store::Store;
 use crate::pages::node_parts::{error_share, row_link};
 use crate::pages::nodes::row::{none, with_unit};
 use crate::pure::heat::Measure;
-use crate::pure::{format, order, series};
+use crate::pure::{format, series};
 use crate::ui::cell;
 use crate::ui::control::Segments;
 use crate::ui::heat::Key;
-use crate::view::prelude::*;
 use krakend_api::{EndpointTotals, Statistics, Totals};
+use leptos::prelude::*;
 
 #[component]
 pub(super) fn EndpointsCell(store: Store, page: View) -> impl IntoView {
@@ -47,7 +49,7 @@ pub(super) fn EndpointsCell(store: Store, page: View) -> impl IntoView {
                 <span class="context">{about}</span>
                 <span class="grow"></span>
                 <Key measure=page.measure />
-                <Segments label="What the colour shows" choices chosen=page.measure choose=move |m| page.measure.set(m) />
+                <Segments label="Colour by" choices chosen=page.measure choose=move |m| page.measure.set(m) />
             </div>
             {cell::remote(page.statistics, move |s: &Statistics| endpoints(store, page, s))}
         </section>
@@ -56,25 +58,26 @@ pub(super) fn EndpointsCell(store: Store, page: View) -> impl IntoView {
 
 fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
     if s.endpoints.is_empty() {
-        return view! { <p class="cell calm">"No request in this range."</p> }.into_any();
+        return view! { <p class="cell calm">"No requests in this range."</p> }.into_any();
     }
     let mut list: Vec<&EndpointTotals> = s.endpoints.iter().collect();
     // As everywhere: what clients did wrong is among the top errors, and no failure of the fleet.
     let errors = |e: &EndpointTotals| e.totals.status_5xx;
     let counted = series::bytes_sent(s).is_some();
     match page.order.get() {
-        "errors" => order::sort_by(&mut list, |a, b| errors(b).cmp(&errors(a))),
-        "p99" => order::sort_by(&mut list, |a, b| {
+        "errors" => list.sort_by_key(|e| Reverse(errors(e))),
+        "p99" => list.sort_by(|a, b| {
             b.latency
                 .p99_ms
                 .unwrap_or(-1.0)
                 .total_cmp(&a.latency.p99_ms.unwrap_or(-1.0))
         }),
-        "bytes" => order::sort_by(&mut list, |a, b| {
-            b.totals.bytes_sent.cmp(&a.totals.bytes_sent)
-        }),
-        _ => order::sort_by(&mut list, |a, b| b.totals.requests.cmp(&a.totals.requests)),
+        "bytes" => list.sort_by_key(|e| Reverse(e.totals.bytes_sent)),
+        _ => list.sort_by_key(|e| Reverse(e.totals.requests)),
     }
+    let key = |e: &&EndpointTotals| format!("{} {}", e.method, e.endpoint);
+    page.endpoints
+        .arrange(&mut list, key, page.order.get(), &s.to);
     if !page.all_endpoints.get() {
         list.truncate(FEW);
     }
@@ -87,7 +90,7 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
         .iter()
         .filter_map(|e| e.latency.p99_ms)
         .collect();
-    order::sort_by(&mut p99, f64::total_cmp);
+    p99.sort_by(f64::total_cmp);
     let median = p99.get(p99.len() / 2).copied().unwrap_or(f64::MAX);
     let rows = list
         .into_iter()
@@ -118,7 +121,9 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
         view! { <button type="button" class="head-sort" aria-pressed=move || (page.order.get() == order).to_string() on:click=move |_| navigation::change(store, &[("order", order)])>{word} {move || (page.order.get() == order).then(|| view! { <crate::ui::icon::IconView icon=crate::ui::icon::Icon::Sorted /> })}</button> }
     };
     view! {
-        <table class="table dense endpoints-table" data-testid="endpoints">
+        <table class="table dense endpoints-table" data-testid="endpoints"
+            on:pointerenter=move |_| page.endpoints.reader.points(true) on:pointerleave=move |_| page.endpoints.reader.points(false)
+            on:focusin=move |_| page.endpoints.reader.focuses(true) on:focusout=move |_| page.endpoints.reader.focuses(false)>
             <thead><tr>
                 <th scope="col" colspan="2">"Endpoint"</th>
                 <th class="c-heat" scope="col"><span class="ends"><span>{store.zone().moment(range.0, now)}</span><span>{store.zone().moment(range.1, now)}</span></span></th>
@@ -127,7 +132,7 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
             </tr></thead>
             <tbody>{rows}</tbody>
         </table>
-        {more(page.all_endpoints, count(s).saturating_sub(FEW), "endpoints")}
+        {more(page.all_endpoints, count(s).saturating_sub(FEW), "endpoint")}
     }
     .into_any()
 }
