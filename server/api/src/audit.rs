@@ -4,6 +4,7 @@ use crate::Role;
 
 /// One write, as the append-only audit trail keeps it. Refused requests are not in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AuditRecord {
     /// Log index of the entry that did it; the record's id.
     pub index: u64,
@@ -28,6 +29,7 @@ pub struct AuditRecord {
 
 /// Who did it, and from where.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AuditActor {
     /// Id of the token; absent where a manager did it by itself.
     pub token_id: Option<String>,
@@ -42,6 +44,7 @@ pub struct AuditActor {
 
 /// Answer of `GET /v1/audit?fleet=&actor=&action=&from=&to=&q=&limit=&cursor=`: newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AuditList {
     pub records: Vec<AuditRecord>,
     /// Pass as `cursor` for the next page; absent on the last.
@@ -54,6 +57,7 @@ pub struct AuditList {
 
 /// Answer of `GET /v1/audit/verify`: the chain computed anew, over everything that is kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AuditVerification {
     pub ok: bool,
     pub records: u64,

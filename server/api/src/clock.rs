@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/clock`: what time it is for the group, and whose clock says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Clock {
     /// The state's time: what leases, licence and reaping go by.
     pub state_time: String,
@@ -14,8 +15,11 @@ pub struct Clock {
 
 /// A stamp that jumped ahead. Lease, licence and reap decisions are taken at `from` until an operator speaks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClockHold {
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub from: String,
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub to: String,
     /// Log index of the entry with that stamp.
     pub index: u64,
@@ -26,6 +30,7 @@ pub struct ClockHold {
 
 /// One manager's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ManagerClock {
     pub id: String,
     pub name: String,
@@ -35,4 +40,14 @@ pub struct ManagerClock {
     pub round_trip_ms: Option<u64>,
     /// More than five seconds from the median of the voters: as leader it stamps nothing.
     pub off: bool,
+}
+
+/// The group's time before and after.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ClockSet {
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub from: String,
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
+    pub to: String,
 }

@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Answer of `POST /v1/fleets/{fleet}/versions`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Published {
     pub number: u64,
     /// Lower-case hexadecimal SHA-256 of the canonical form (RFC 8785).
@@ -14,13 +15,14 @@ pub struct Published {
     /// The same by kind, each with the number of its places.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub summary: Vec<FindingSummary>,
-    /// The newest version has this content already, so there is no other.
+    /// The newest version has this content already, so there is no other. Absent where a version was published.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchanged: bool,
 }
 
 /// One thing that a check of a configuration found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Finding {
     /// `error` or `warning`.
     pub severity: String,
@@ -35,6 +37,7 @@ pub struct Finding {
 
 /// One kind of finding: where it is first, and in how many places.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FindingSummary {
     pub first: Finding,
     /// Places, the first one included.
@@ -43,6 +46,7 @@ pub struct FindingSummary {
 
 /// What a check found in a document that would be taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Checked {
     pub findings: Vec<Finding>,
     /// The same by kind, each with the number of its places.
@@ -51,6 +55,7 @@ pub struct Checked {
 
 /// One immutable version without its document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct VersionSummary {
     pub number: u64,
     pub digest: String,
@@ -61,27 +66,34 @@ pub struct VersionSummary {
     pub size_bytes: u64,
     /// The document was dropped, because enough newer ones are kept: asking for it is answered with 410.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub pruned: bool,
 }
 
 /// One immutable version with its document as it was published.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Version {
     #[serde(flatten)]
     pub summary: VersionSummary,
+    /// As it was published. Viewers get `(hidden secret)` in the place of each secret; such a copy cannot be published.
+    #[cfg_attr(feature = "openapi", schema(value_type = Object))]
     pub document: serde_json::Value,
     pub rollout: RolloutProgress,
 }
 
 /// Newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct VersionList {
     pub versions: Vec<VersionSummary>,
+    /// Pass as `cursor` for the next page; absent on the last.
     pub next_cursor: Option<String>,
 }
 
 /// How far the nodes that hold a seat are with the fleet's newest version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RolloutProgress {
     pub applied: u32,
     pub pending: u32,
@@ -93,6 +105,7 @@ pub struct RolloutProgress {
 
 /// Answer of `GET /v1/fleets/{fleet}/diff?from=N&to=M`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ConfigurationDiff {
     pub fleet: String,
     pub from: u64,
@@ -108,6 +121,7 @@ pub struct ConfigurationDiff {
 
 /// One endpoint, or one part of the document outside of endpoints, that differs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ConfigurationChange {
     pub kind: ChangeKind,
     /// `endpoint GET /a`, or a JSON pointer.
@@ -121,6 +135,7 @@ pub struct ConfigurationChange {
 
 /// How something differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
     Added,
@@ -130,17 +145,22 @@ pub enum ChangeKind {
 
 /// Body of `POST /v1/fleets/{fleet}/rollback`: publishes the content of version `to` as a new version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RollbackRequest {
+    #[cfg_attr(feature = "openapi", schema(maximum = 9007199254740991_u64))]
     pub to: u64,
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(max_length = 500))]
     pub message: String,
     /// Digest of the version that is newest as far as the caller knows; with another one it is refused with 409.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(pattern = "^[0-9a-f]{64}$"))]
     pub parent: Option<String>,
 }
 
 /// A gateway's configuration file that is not what its node wrote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Drift {
     pub found_at: String,
     /// Path on the node's machine.

@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// What happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
     GroupFormed,
@@ -62,6 +63,7 @@ pub enum EventKind {
 /// One event. On `/v1/events` (Server-Sent Events) this is the data of a message whose id is
 /// `{index}.{position}`: sent back as `Last-Event-ID`, on any manager, the stream goes on right after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Event {
     /// Log index of the entry that caused it.
     pub index: u64,
@@ -81,6 +83,7 @@ pub struct Event {
 
 /// Answer of `GET /v1/events?history=true`: newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EventList {
     pub events: Vec<Event>,
     /// Oldest index from which the stream can be resumed.

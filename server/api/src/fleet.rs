@@ -4,6 +4,7 @@ use crate::GatewayKind;
 
 /// A named set of nodes that share one configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Fleet {
     pub name: String,
     pub nodes: u32,
@@ -24,6 +25,7 @@ pub struct Fleet {
 
 /// Answer of `GET /v1/fleets`, by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FleetList {
     pub fleets: Vec<Fleet>,
     /// Pass as `cursor` for the next page; absent on the last.

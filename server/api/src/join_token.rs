@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Answer of `POST /v1/join-tokens`. The token is shown this once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NewJoinToken {
     pub id: String,
     pub token: String,
@@ -13,8 +14,10 @@ pub struct NewJoinToken {
 /// A join token as lists show it: never its text. One that was revoked is gone, and so is one whose time ran out more than a
 /// week ago.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JoinToken {
     /// `DELETE /v1/tokens/{id}` revokes it.
+    #[cfg_attr(feature = "openapi", schema(format = "uuid"))]
     pub id: String,
     pub role: JoinRole,
     /// The fleet that nodes join by it; absent where it invites a manager.
@@ -32,6 +35,7 @@ pub struct JoinToken {
 
 /// What the bearer of a join token may become.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum JoinRole {
     Node,
@@ -40,6 +44,7 @@ pub enum JoinRole {
 
 /// Answer of `GET /v1/join-tokens`, by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JoinTokenList {
     pub join_tokens: Vec<JoinToken>,
     /// Pass as `cursor` for the next page; absent on the last.

@@ -2,7 +2,8 @@
 //!
 //! Every type here is what travels on the wire under `/v1`. Times are RFC 3339 strings in UTC, ids are
 //! bare lower-case UUIDs, numbers carry their unit in the field's name. Nothing here depends on
-//! anything but serde, so the same file compiles for the browser.
+//! anything but serde, so the same file compiles for the browser. With the feature `openapi` each type has a schema, of which the
+//! managers' tests make `openapi.json`: its fields and their descriptions are those here.
 
 mod audit;
 mod clock;
@@ -21,18 +22,19 @@ mod rollout;
 mod secret;
 mod session;
 mod statistics;
+mod token;
 
 pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
-pub use clock::{Clock, ClockHold, ManagerClock};
+pub use clock::{Clock, ClockHold, ClockSet, ManagerClock};
 pub use configuration::{
     ChangeKind, Checked, ConfigurationChange, ConfigurationDiff, Drift, Finding, FindingSummary,
     Published, RollbackRequest, RolloutProgress, Version, VersionList, VersionSummary,
 };
 pub use event::{Event, EventKind, EventList};
-pub use feature_level::{FeatureLevel, ManagerFeatureLevel};
+pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
 pub use fleet::{Fleet, FleetList};
 pub use join_token::{JoinRole, JoinToken, JoinTokenList, NewJoinToken};
-pub use keyring::{GossipKey, KeyringStatus};
+pub use keyring::{GossipKey, GossipKeyInUse, GossipKeyInstalled, GossipKeyRemoved, KeyringStatus};
 pub use license::{License, LicenseCheck, LicenseState};
 pub use manager::{
     Alarm, GroupStatus, LastBackup, LeadershipTransfer, Manager, ManagerInvitation, ManagerList,
@@ -45,9 +47,10 @@ pub use node::{
 };
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
-pub use secret::{ManagerSecrets, Secret, SecretStatus};
+pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};
 pub use session::{LoginRequest, Role, Session};
 pub use statistics::{
     BackendPoint, BackendTotals, EndpointSeries, EndpointTotals, ErrorTotals, Latency, NodeTotals,
     ProcessPoint, SeriesPoint, Statistics, StatisticsDetail, StatisticsPoint, Totals,
 };
+pub use token::{Token, TokenList};

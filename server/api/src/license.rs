@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Where the licence stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LicenseState {
     Valid,
@@ -13,6 +14,7 @@ pub enum LicenseState {
 
 /// What one manager found when it verified the installed licence with its own key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LicenseCheck {
     pub manager_id: String,
     /// Name of the manager.
@@ -24,6 +26,7 @@ pub struct LicenseCheck {
 
 /// Answer of `GET /v1/license`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct License {
     pub state: LicenseState,
     /// Absent without an installed licence.
@@ -50,6 +53,7 @@ pub struct License {
     pub notice_days: Option<u32>,
     /// Every manager's own verification, newest of each.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub checks: Vec<LicenseCheck>,
     /// Who installed it, and when; absent without one.
     #[serde(default)]

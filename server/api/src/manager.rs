@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// What a manager does in the Raft group right now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ManagerRole {
     /// Leads the group.
@@ -16,6 +17,7 @@ pub enum ManagerRole {
 
 /// One manager as the answering manager knows it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Manager {
     /// UUID, given at the first start, not derived from the address.
     pub id: String,
@@ -40,6 +42,7 @@ pub struct Manager {
     pub lag_ms: Option<u64>,
     /// Of its log's fsyncs in the last ten minutes, rounded up to two digits, as it told the leader at most ten seconds ago.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(minimum = 0))]
     pub fsync_p99_ms: Option<f64>,
     /// Time since the leader's newest heartbeat that it has answered; 0 for the leader.
     #[serde(default)]
@@ -51,6 +54,7 @@ pub struct Manager {
 
 /// Answer of `POST /v1/managers`: what one new manager needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ManagerInvitation {
     pub id: String,
     /// For the new manager's `join_token_file`; good for one manager.
@@ -62,19 +66,22 @@ pub struct ManagerInvitation {
 
 /// Answer of `POST /v1/leadership`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LeadershipTransfer {
     pub leader_id: String,
     pub leader_name: String,
 }
 
-/// Answer of `GET /v1/managers`.
+/// Answer of `GET /v1/managers`: all of them, for a group has few.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ManagerList {
     pub managers: Vec<Manager>,
 }
 
 /// Something that wants an operator. Stays until its cause is gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Alarm {
     /// Stable, kebab-case.
     pub kind: String,
@@ -87,6 +94,7 @@ pub struct Alarm {
 
 /// A scheduled backup that was written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LastBackup {
     pub at: String,
     /// Name of the manager in whose backup directory it is.
@@ -99,6 +107,7 @@ pub struct LastBackup {
 
 /// Answer of `GET /v1/status`: the group in one screen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct GroupStatus {
     /// UUID of the Raft group.
     pub group_id: String,

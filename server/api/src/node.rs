@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Life cycle of a node, as the leader wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     Active,
@@ -12,6 +13,7 @@ pub enum NodeState {
 
 /// What serves the traffic on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum GatewayKind {
     /// A supervised KrakenD process behind the node's front door.
@@ -22,6 +24,7 @@ pub enum GatewayKind {
 
 /// One node of a fleet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Node {
     pub id: String,
     pub name: String,
@@ -82,6 +85,7 @@ pub struct Node {
     pub duplicate_since: Option<String>,
     /// Where the two were seen; empty when there is one.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub duplicate_addresses: Vec<String>,
     /// The last change of its address, where there was one.
     #[serde(default)]
@@ -93,11 +97,13 @@ pub struct Node {
     pub heard_at: Option<String>,
     /// How gossip stands with it. Only where one node is asked for; absent also where gossip has not heard of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub gossip: Option<NodeGossip>,
 }
 
 /// A node as the gossip of the manager that answers knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeGossip {
     /// SWIM's incarnation: Unix milliseconds at the node program's start, raised by each refutation.
     pub incarnation: u64,
@@ -107,6 +113,7 @@ pub struct NodeGossip {
 
 /// Where a node was before its address changed, and when that was noticed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeMove {
     pub at: String,
     pub gateway_address: String,
@@ -117,6 +124,7 @@ pub struct NodeMove {
 
 /// Answer of `GET /v1/nodes/{id}/log?lines=N`: the newest lines of the node program and its gateway, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeLog {
     pub node_id: String,
     pub lines: Vec<NodeLogLine>,
@@ -130,6 +138,7 @@ pub struct NodeLog {
 
 /// Answer of `GET /v1/log?lines=N`: the newest lines of the manager that answers, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ManagerLog {
     pub manager: String,
     pub lines: Vec<NodeLogLine>,
@@ -143,14 +152,16 @@ pub struct ManagerLog {
 
 /// Answer of `POST /v1/nodes/{id}/restart`: the new gateway serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeRestart {
     pub node_id: String,
-    /// Until the new gateway was healthy; absent where a repeated request gets its first answer again.
+    /// Until the new gateway was healthy; null where a repeated request gets its first answer again.
     pub took_ms: Option<u64>,
 }
 
 /// Body and answer of `/v1/log-level` and `/v1/nodes/{id}/log-level`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LogLevel {
     /// error, warn, info, debug, trace, or a list of target=level; absent or empty: what the settings say.
     #[serde(default)]
@@ -159,6 +170,7 @@ pub struct LogLevel {
 
 /// One line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeLogLine {
     pub time: String,
     /// `ERROR`, `WARN`, `INFO` or `DEBUG`.
@@ -170,6 +182,7 @@ pub struct NodeLogLine {
 
 /// Answer of `GET /v1/nodes`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeList {
     pub nodes: Vec<Node>,
     /// Pass as `cursor` for the next page; absent on the last.
@@ -181,6 +194,7 @@ pub struct NodeList {
 
 /// A node that was removed more than a day ago and has statistics yet; nothing else is known of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FormerNode {
     pub id: String,
     pub name: String,

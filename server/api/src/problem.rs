@@ -7,6 +7,7 @@ pub const PROBLEM_CONTENT_TYPE: &str = "application/problem+json";
 
 /// An error answer (RFC 9457).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Problem {
     /// Stable: `urn:krakend-cluster-manager:problem:<kebab-case>`.
     #[serde(rename = "type")]
@@ -17,12 +18,15 @@ pub struct Problem {
     pub detail: String,
     /// True when the write may have happened: read before you repeat it, or repeat it with the same Idempotency-Key.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub indeterminate: bool,
     /// Events gone: the oldest log index after which none is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub oldest_index: Option<u64>,
     /// 429: seconds after which to try again, as the header Retry-After says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub retry_after_s: Option<u64>,
     /// What a check found, with line and column.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -32,9 +36,11 @@ pub struct Problem {
     pub summary: Vec<FindingSummary>,
     /// Stale parent: the fleet's newest version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub current: Option<crate::VersionSummary>,
     /// Stale parent: what the newer version changed, as a unified diff of the canonical documents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub diff: Option<String>,
     /// Stale parent: the same by endpoint and backend.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -4,6 +4,7 @@ use crate::{NodeState, RolloutProgress};
 
 /// Answer of `GET /v1/fleets/{fleet}/rollout?version=&wait=`: how far the nodes that hold a seat are with a version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Rollout {
     pub fleet: String,
     pub version: u64,
@@ -19,6 +20,7 @@ pub struct Rollout {
 
 /// Where a rollout stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutState {
     /// All nodes have applied it; also where the fleet has none.
@@ -31,6 +33,7 @@ pub enum RolloutState {
 
 /// One node in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NodeRollout {
     pub id: String,
     pub name: String,
@@ -45,6 +48,7 @@ pub struct NodeRollout {
 
 /// What a node did with a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum NodeRolloutState {
     Applied,

@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/secret`. Secrets are known by name; none is ever shown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SecretStatus {
     /// What signs, seals and certifies.
     pub in_use: String,
@@ -15,6 +16,7 @@ pub struct SecretStatus {
 
 /// What one manager holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ManagerSecrets {
     pub id: String,
     pub name: String,
@@ -26,6 +28,7 @@ pub struct ManagerSecrets {
 
 /// Who needs one secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Secret {
     pub id: String,
     pub in_use: bool,
@@ -39,4 +42,11 @@ pub struct Secret {
     pub join_tokens: Option<u32>,
     /// API tokens whose text derives from it: they stay valid without it, and whoever knows it can tell their text.
     pub api_tokens: Option<u32>,
+}
+
+/// Name of the secret that is used from now on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SecretInUse {
+    pub in_use: String,
 }

@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Percentiles of merged sketches, in milliseconds, within 1 % of the true value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Latency {
     pub p50_ms: Option<f64>,
     pub p90_ms: Option<f64>,
@@ -11,6 +12,7 @@ pub struct Latency {
 
 /// Counters over a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Totals {
     pub requests: u64,
     pub status_2xx: u64,
@@ -19,6 +21,7 @@ pub struct Totals {
     pub status_5xx: u64,
     /// Bytes of answers' bodies; 0 from nodes and groups that do not count them.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub bytes_sent: u64,
 }
 
@@ -85,6 +88,7 @@ read_with_totals! {
 
 /// One window of the range.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(from = "PointReader")]
 pub struct StatisticsPoint {
     /// Start of the window.
@@ -103,6 +107,7 @@ pub struct StatisticsPoint {
 
 /// One endpoint over the range.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(from = "EndpointReader")]
 pub struct EndpointTotals {
     pub endpoint: String,
@@ -114,13 +119,14 @@ pub struct EndpointTotals {
 
 /// One backend over the range.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BackendTotals {
     /// Empty where the gateway does not say it.
     pub host: String,
     pub url_pattern: String,
     pub calls: u64,
     pub errors: u64,
-    /// Calls that ran out of time, which are errors, too. Absent where no node counts them: a real KrakenD does not. In a fleet
+    /// Calls that ran out of time, which are errors, too. Null where no node counts them: a real KrakenD does not. In a fleet
     /// with gateways of both kinds it is the count of those that do.
     #[serde(default)]
     pub timeouts: Option<u64>,
@@ -132,12 +138,13 @@ pub struct BackendTotals {
 
 /// Calls to backends in one step; steps without data are absent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BackendPoint {
     /// Start of the step.
     pub start: String,
     pub calls: u64,
     pub errors: u64,
-    /// As in [`BackendTotals`].
+    /// As in `BackendTotals`.
     #[serde(default)]
     pub timeouts: Option<u64>,
     pub latency: Latency,
@@ -145,6 +152,7 @@ pub struct BackendPoint {
 
 /// One node over the range.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(from = "NodeReader")]
 pub struct NodeTotals {
     pub node_id: String,
@@ -165,6 +173,7 @@ pub struct NodeTotals {
 
 /// One step of a series; steps without data are absent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SeriesPoint {
     /// Start of the step.
     pub start: String,
@@ -175,6 +184,7 @@ pub struct SeriesPoint {
 
 /// One endpoint over time, for heat strips.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EndpointSeries {
     pub endpoint: String,
     pub method: String,
@@ -183,6 +193,7 @@ pub struct EndpointSeries {
 
 /// An endpoint and status code of 400 and above.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ErrorTotals {
     pub status: u16,
     pub endpoint: String,
@@ -192,6 +203,7 @@ pub struct ErrorTotals {
 
 /// What a node's process used in one step.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ProcessPoint {
     pub start: String,
     pub cpu_percent: Option<f64>,
@@ -209,9 +221,12 @@ pub struct ProcessPoint {
 /// Ten seconds of a node, an endpoint or a backend are in the leader's memory alone: after a failover `from` is the time from which on
 /// they are complete. With `consistency=stale` minutes are told where there are no ten seconds; `step_ms` says which.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Statistics {
     pub fleet: String,
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub from: String,
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub to: String,
     /// Live figures over the newest samples, for the leading numbers.
     pub now_requests_per_s: Option<f64>,
@@ -226,19 +241,24 @@ pub struct Statistics {
     /// Only where `backend` is given: calls to all backends that it matches, together, a step each. `totals`, `latency` and
     /// `points` are of requests, whichever backend is asked for.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub backend_points: Vec<BackendPoint>,
     pub nodes: Vec<NodeTotals>,
     /// Length of a point.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub step_ms: u64,
     /// The same endpoints as `endpoints`, over time.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub endpoint_series: Vec<EndpointSeries>,
     /// Most frequent first.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub top_errors: Vec<ErrorTotals>,
     /// Only where `node` is given.
     #[serde(default)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub process: Vec<ProcessPoint>,
     #[serde(default)]
     pub detail: StatisticsDetail,
@@ -246,11 +266,13 @@ pub struct Statistics {
 
 /// How detailed the answer is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StatisticsDetail {
     /// Length of the steps of `endpoint_series`: `step_ms`, or a multiple of it where the range has more than 120 steps.
     pub series_step_ms: u64,
     /// Where `node` is given: its endpoints and backends are known from here on, its totals for the whole range. With a `step` below
     /// 60 s: a node's, an endpoint's or a backend's figures are complete from here on.
+    #[cfg_attr(feature = "openapi", schema(format = DateTime))]
     pub endpoints_from: Option<String>,
     /// A node or a window had more series than are kept: the rest is summed in the row `(other)`.
     pub other: bool,

@@ -10,7 +10,7 @@ use krakend_domain::CertificateLife;
 use krakend_gossip::{Gossip, Locator};
 use krakend_proto::{guests::raise_open_files, tls::LiveTls};
 use krakend_raft::{
-    GroupConfig, GroupHandle, ManagerNode, OpenError, PeerVerify, Timers, supported_level,
+    GroupConfig, GroupHandle, ManagerNode, OpenError, PeerVerify, Timers, check_level,
 };
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_util::sync::CancellationToken;
@@ -112,7 +112,7 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
     advertise::settle(&mut settings).await;
     let node = manager_node(&settings);
     let group = open_group(&settings, node, trust.managers()).await?;
-    check_feature_level(&group)?;
+    check_level(group.look(|state| state.meta().feature_level))?;
     trust.begin(&group).map_err(WrongSettings)?;
     let (gossip, locator) = gossip::start(&settings, &trust, &group, socket).await?;
     let app: App = Arc::new(Context_ {
@@ -308,19 +308,6 @@ async fn open_group(
         }
         error => error.into(),
     })
-}
-
-/// A program that is too old must not apply what it does not know.
-fn check_feature_level(group: &GroupHandle) -> anyhow::Result<()> {
-    let level = group.stale().state.meta().feature_level;
-    let supported = supported_level();
-    if level > supported {
-        anyhow::bail!(
-            "the group uses feature level {level}, this version ({}) supports {supported}: start a newer version; there is no way back below that level",
-            env!("CARGO_PKG_VERSION")
-        );
-    }
-    Ok(())
 }
 
 /// Serves the port for the other managers until the manager stops. Only the role `manager` is let in.

@@ -1,4 +1,7 @@
 //! A new manager's way into a group that exists: a join token buys the group secret and the others' addresses.
+//!
+//! The token is good once, for an hour unless somebody asks otherwise, over TLS that it pins. Only admins make one, and copying a
+//! secret by hand is the more dangerous way.
 
 use std::{fs, path::Path, time::Duration};
 

@@ -266,7 +266,7 @@ fn is_news(app: &App, state: &ClusterState, found: &Found) -> bool {
             && found.at_ms < it.at_ms.saturating_add(DAILY_MS)
     });
     // Who is not registered yet has no name in the trail.
-    !is_known && state.manager(me(app)).is_some() && state.meta().feature_level >= 4
+    !is_known && state.manager(me(app)).is_some()
 }
 
 async fn report(app: &App, found: &Found) {

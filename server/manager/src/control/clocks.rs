@@ -23,7 +23,5 @@ pub fn reports(app: &App, state: &ClusterState) -> Vec<Command> {
         .map(|reading| (reading.id, reading.ahead_ms))
         .collect();
     readings.insert(app.group.identity().manager_id, 0);
-    let mut reports = plan_clock_reports(&readings, &voters, state.clocks_off());
-    reports.retain(|report| report.needs_level() <= state.meta().feature_level);
-    reports
+    plan_clock_reports(&readings, &voters, state.clocks_off())
 }

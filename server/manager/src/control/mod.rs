@@ -13,7 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{Command, LifeCycleSettings, ManagerRecord, TokenRecord, plan_life_cycle};
+use krakend_domain::{
+    Command, LifeCycleSettings, ManagerRecord, RELEASED_LEVEL, TokenRecord, plan_life_cycle,
+};
 use krakend_gossip::{Hint, LeaderHint};
 use krakend_raft::{Leadership, ProposeError, Proposed, supported_level};
 use sha2::Digest as _;
@@ -119,6 +121,9 @@ async fn lead(app: &App, term: u64, seeds: &mut Seeds) {
             }
             continue;
         }
+        if founded || view.state.is_forming() {
+            founded = !raise_feature_level(app, founded).await;
+        }
         app.gossip.set_hint(hint(app, &view.state, term, me));
         seeds.look(app);
         let observed = observer.observe(app, &view.state);
@@ -149,9 +154,6 @@ async fn lead(app: &App, term: u64, seeds: &mut Seeds) {
             }
         }
         keeper.step(app);
-        if founded && raise_feature_level(app).await {
-            founded = false;
-        }
         if Instant::now() >= next_tick {
             next_tick = Instant::now() + TICK;
             let _ = propose(app, Command::Tick).await;
@@ -197,15 +199,23 @@ async fn begin_term(app: &App, term: u64) -> bool {
     founded
 }
 
-/// A new group has no older managers to go back to, so it begins with everything that it can. True when it is done.
-async fn raise_feature_level(app: &App) -> bool {
-    let command = Command::RaiseFeatureLevel {
-        level: supported_level(),
-        by: app.settings.name.clone(),
+/// Ends the forming. A group that was founded a moment ago has no older managers to go back to, so it begins with everything that
+/// it can; any other goes on with what every release knows. True when it is done.
+async fn raise_feature_level(app: &App, founded: bool) -> bool {
+    let raise = |level| {
+        let by = app.settings.name.clone();
+        propose(app, Command::RaiseFeatureLevel { level, by })
     };
-    let raised = propose(app, command).await;
-    // Refused as long as a voter has not answered.
-    !matches!(raised, Err(ProposeError::NotSupported { .. }))
+    if founded && raise(supported_level()).await.is_ok() {
+        return true;
+    }
+    // Refused as long as a voter has not answered. For the first release's level nobody is waited for.
+    if app.group.look(|state| state.is_forming())
+        && let Err(error) = raise(RELEASED_LEVEL).await
+    {
+        tracing::debug!("the group is not raised to its first level, trying again: {error}");
+    }
+    !founded
 }
 
 fn first_token(held: &Held, group_id: uuid::Uuid) -> TokenRecord {
@@ -220,25 +230,23 @@ fn first_token(held: &Held, group_id: uuid::Uuid) -> TokenRecord {
     }
 }
 
-/// A group that may say so says which secret it uses, so that one that is added is not taken for it.
+/// A group says which secret it uses, so that one that is added is not taken for it.
 fn first_word(app: &App, state: &krakend_domain::ClusterState) -> Option<Command> {
-    let command = Command::UseSecret {
+    let unsaid = state.secret().in_use.is_none() && state.meta().group_id.is_some();
+    unsaid.then(|| Command::UseSecret {
         id: app.trust.ring().in_use().id,
         by: app.settings.name.clone(),
-    };
-    let unsaid = state.secret().in_use.is_none() && state.meta().group_id.is_some();
-    (unsaid && state.meta().feature_level >= command.needs_level()).then_some(command)
+    })
 }
 
 /// The room for statistics is in the state, because every manager has to drop the same windows. The leader's settings hold.
 fn statistics_limit(app: &App, state: &krakend_domain::ClusterState) -> Option<Command> {
     let max_bytes = app.settings.statistics_max_bytes;
-    let command = Command::SetStatisticsLimit {
+    let is_known = state.series_meta().max_bytes == max_bytes;
+    (!is_known).then(|| Command::SetStatisticsLimit {
         max_bytes,
         by: app.settings.name.clone(),
-    };
-    let known = state.series_meta().max_bytes == max_bytes;
-    (!known && state.meta().feature_level >= command.needs_level()).then_some(command)
+    })
 }
 
 fn register(app: &App) -> Command {

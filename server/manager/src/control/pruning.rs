@@ -17,7 +17,7 @@ pub struct Pruner {
 }
 
 impl Pruner {
-    /// What is due, in a group that may do so.
+    /// What is due.
     pub fn due(&mut self, state: &ClusterState, keep: u32, now: Instant) -> Vec<Command> {
         let modified = state.modified(Topic::Versions);
         let known = self.looked.is_some_and(|(index, at)| {
@@ -29,9 +29,7 @@ impl Pruner {
         if known || waits {
             return Vec::new();
         }
-        let level = state.meta().feature_level;
-        let mut due = state.plan_pruning(keep);
-        due.retain(|command| command.needs_level() <= level);
+        let due = state.plan_pruning(keep);
         match due.is_empty() {
             true => self.looked = Some((modified, now)),
             false => self.asked = Some(now),

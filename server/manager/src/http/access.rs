@@ -16,7 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     cookie, deadline, ended::Ended, forwarded, problem::Failure, read, signed_out::SessionName,
-    stall::Peer, write::AUDIT_LEVEL,
+    stall::Peer,
 };
 use crate::{app::App, clock};
 
@@ -225,7 +225,7 @@ impl Caller {
             expires_ms,
             origin,
             scope: state.token_scope(token.id).cloned(),
-            audited: state.meta().feature_level >= AUDIT_LEVEL,
+            audited: !state.is_forming(),
             session: None,
             place: None,
         }

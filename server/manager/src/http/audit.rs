@@ -12,9 +12,11 @@ use bytes::Bytes;
 use krakend_api as api;
 use krakend_domain::{AuditRecord, ClusterState, Digest, Topic};
 use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{
     access::Operator,
+    openapi::common,
     present,
     problem::Failure,
     read::{Read, answer, view},
@@ -26,24 +28,31 @@ use crate::{
 };
 
 const MAX_PAGE: usize = 1_000;
+
 /// Records that go out in one piece of an export.
 const TOGETHER: usize = 500;
 
 /// Which records.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct AuditQuery {
+    /// Of this fleet only
     fleet: Option<String>,
-    /// Name or id of the token, or a manager's name.
+    /// Name or id of a token, or a manager's name
     actor: Option<String>,
+    /// For instance `publish`
     action: Option<String>,
-    /// RFC 3339, from when on.
+    /// From when on
+    #[param(format = DateTime)]
     from: Option<String>,
-    /// RFC 3339, before when.
+    /// Before when
+    #[param(format = DateTime)]
     to: Option<String>,
-    /// Part of any text of the record, whatever the case, or its log index.
+    /// Part of any text of the record, or its log index
     q: Option<String>,
+    #[param(ignore)]
     limit: Option<usize>,
-    /// Log index before which the page begins.
+    /// `next_cursor` of the page before; of an export the log index after which it begins
     cursor: Option<u64>,
 }
 
@@ -113,6 +122,18 @@ fn has(record: &AuditRecord, text: &str) -> bool {
     texts.any(|it| it.to_lowercase().contains(text))
 }
 
+/// The audit trail, newest first
+///
+/// Every write by a person or a program, and what the group did by itself where it admits, removes or moves something.
+/// What was refused changed nothing and is not in it. The newest 100,000 are kept. Needs feature level 5.
+#[utoipa::path(
+    get,
+    path = "/v1/audit",
+    operation_id = "list_audit",
+    params(AuditQuery, common::Limit, common::Read),
+    responses((status = 200, body = api::AuditList)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn list(
     State(app): State<App>,
     Operator(_): Operator,
@@ -145,7 +166,21 @@ pub async fn list(
     Ok(answer(&view, body))
 }
 
-/// All records that are asked for, oldest first, one JSON object a line.
+/// The audit trail as JSON lines, oldest first
+///
+/// `hash` is the SHA-256 over netstrings (`length:text,`; a lone `-` where the field is absent) of previous_hash,
+/// index, time in milliseconds, action, subject, fleet, actor.token_id, actor.name, actor.role, actor.address,
+/// actor.via, request, idempotency_key, before, after.
+#[utoipa::path(
+    get,
+    path = "/v1/audit/export",
+    operation_id = "export_audit",
+    params(AuditQuery, common::ReadAlways),
+    responses(
+        (status = 200, body = String, content_type = "application/x-ndjson", description = "One AuditRecord a line"),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn export(
     State(app): State<App>,
     Operator(_): Operator,
@@ -198,7 +233,15 @@ fn piece(state: &ClusterState, filter: &Filter, from: u64) -> (Vec<u8>, Option<u
     (lines, last)
 }
 
-/// The chain computed anew.
+/// Compute the chain of the audit trail anew
+#[utoipa::path(
+    get,
+    path = "/v1/audit/verify",
+    operation_id = "verify_audit",
+    params(common::Read),
+    responses((status = 200, body = api::AuditVerification), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn verify(
     State(app): State<App>,
     Operator(_): Operator,

@@ -13,6 +13,7 @@ use krakend_raft::StateView;
 use super::{
     access::{Admin, Caller, Viewer},
     known::{Known, known},
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
     write,
@@ -25,6 +26,15 @@ use crate::{
 /// A clock that is behind the state's time by more is told of: nothing runs out before it has caught up.
 const BEHIND_MS: u64 = 60_000;
 
+/// The group's time, a jump that is held, and how far the managers' clocks are apart
+#[utoipa::path(
+    get,
+    path = "/v1/clock",
+    operation_id = "get_clock",
+    params(common::Read),
+    responses((status = 200, body = api::Clock)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -77,7 +87,15 @@ fn name(state: &ClusterState, id: ManagerId) -> String {
     record.map_or_else(|| id.to_string(), |record| record.name.clone())
 }
 
-/// A jump ahead was right.
+/// A jump ahead was right: it becomes the time
+#[utoipa::path(
+    post,
+    path = "/v1/clock/confirm",
+    operation_id = "post_clock_confirm",
+    params(common::Write),
+    responses((status = 200, body = api::ClockSet)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn confirm(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -88,7 +106,15 @@ pub async fn confirm(
     set(&app, &caller, &headers, b"POST clock confirm", command).await
 }
 
-/// The time becomes the leader's clock, also back.
+/// Set the group's time to the leader's clock, also back
+#[utoipa::path(
+    post,
+    path = "/v1/clock/reset",
+    operation_id = "post_clock_reset",
+    params(common::Write),
+    responses((status = 200, body = api::ClockSet)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn reset(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -109,7 +135,8 @@ async fn set(
     let written = write::propose(app, caller, headers, &[request], command).await?;
     match written.applied {
         Applied::ClockSet { from_ms, to_ms } => {
-            let body = serde_json::json!({ "from": rfc3339(from_ms), "to": rfc3339(to_ms) });
+            let (from, to) = (rfc3339(from_ms), rfc3339(to_ms));
+            let body = api::ClockSet { from, to };
             Ok(written.label((StatusCode::OK, Json(body)).into_response()))
         }
         _ => Err(Failure::new(

@@ -13,12 +13,15 @@ use krakend_domain::{
     Applied, ClusterState, Digest, FleetName, Publication, Rejected, Role, Topic,
 };
 use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{
     access::{Caller, Operator, Viewer},
     conditional,
     document::{compress, document, without_secrets},
-    findings, large, present,
+    findings, large,
+    openapi::common,
+    present,
     problem::Failure,
     read::{Read, answer, view},
     threads::blocking,
@@ -29,28 +32,48 @@ pub(super) use judge::judged;
 
 /// Largest body that is read; `max_document_bytes` is what is taken, and somewhat less.
 pub const MAX_BODY_BYTES: usize = 17 << 20;
+
 /// What is done to longer documents takes long, and other requests must not wait for it.
 pub(super) const LARGE_BYTES: usize = 256 << 10;
 pub(super) const MAX_TEXT: usize = 500;
+
 /// Changes that a 409 lists.
 const MAX_CHANGES: usize = 200;
 
 /// Query of a publication.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct PublishQuery {
-    /// Why; at most 500 characters.
+    /// Why
     #[serde(default)]
+    #[param(max_length = 500)]
     message: String,
 }
 
 /// Query of the version list.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct ListQuery {
-    /// Number before which the page begins.
+    /// `next_cursor` of the page before
     cursor: Option<u64>,
+    #[param(ignore)]
     limit: Option<usize>,
 }
 
+/// Versions, newest first
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/versions",
+    operation_id = "get_fleets_fleet_versions",
+    params(common::Fleet, ListQuery, common::Limit, common::Read),
+    responses(
+        (
+            status = 200, body = api::VersionList,
+            headers(("ETag" = String, description = "Changes with the list, and begins with the newest version's digest: it may go into the `If-Match` of a publication. A fleet without a version has none.")),
+        ),
+    ),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn list(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -85,6 +108,22 @@ pub async fn list(
     Ok(conditional::with_version(answer(&view, body), newest))
 }
 
+/// One version with its document
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/versions/{number}",
+    operation_id = "get_fleets_fleet_versions_number",
+    params(common::Fleet, ("number" = u64, Path), common::Read),
+    responses(
+        (
+            status = 200, body = api::Version,
+            headers(("ETag" = String, description = "Changes with the answer, and begins with the version's digest.")),
+        ),
+        (status = 410),
+        (status = 500),
+    ),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(caller): Viewer,
@@ -110,7 +149,20 @@ pub async fn show(
     Ok(conditional::with_version(answer(&view, body), digest))
 }
 
-/// Checks a document as a publication would, and changes nothing.
+/// Check without publishing
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/check",
+    operation_id = "post_fleets_fleet_check",
+    params(common::Fleet, findings::CheckQuery),
+    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+    responses(
+        (status = 200, body = inline(findings::Answer), description = "It would be taken; warnings, if any"),
+        (status = 500),
+        (status = 504),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn check(
     State(app): State<App>,
     Operator(_): Operator,
@@ -125,6 +177,27 @@ pub async fn check(
     Ok(findings::answer(&report, &query))
 }
 
+/// Publish the next version
+///
+/// The body is a KrakenD configuration (version 3). Name the parent: `If-None-Match: *` for the first version, then
+/// `If-Match: "<digest>"`. 409 with the newer version and its diff when the parent is stale, 428 without a
+/// precondition, 422 with line and column when the document is wrong. Where the newest version has this content
+/// already, the answer has that one and `unchanged: true`, and there is no other.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/versions",
+    operation_id = "post_fleets_fleet_versions",
+    params(
+        common::Fleet,
+        PublishQuery,
+        common::IfMatch,
+        common::IfNoneMatchAny,
+        common::Write,
+    ),
+    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+    responses((status = 201, body = api::Published), (status = 428), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn publish(
     State(app): State<App>,
     Operator(caller): Operator,

@@ -35,10 +35,26 @@ const NAME: &str = "krakend_session";
 const LIFETIME_S: u64 = 12 * 3600;
 const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
+/// Who I am
+#[utoipa::path(
+    get,
+    path = "/v1/session",
+    operation_id = "get_session",
+    responses((status = 200, body = krakend_api::Session)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn current(Viewer(caller): Viewer) -> Json<Session> {
     Json(present::session(&caller))
 }
 
+/// Exchange a token, or a ticket from another manager, for a cookie
+#[utoipa::path(
+    post,
+    path = "/v1/session",
+    operation_id = "post_session",
+    request_body(content = krakend_api::LoginRequest, description = "The token or the ticket"),
+    responses((status = 200, body = krakend_api::Session), (status = 401), (status = 429), (status = 503)),
+)]
 pub async fn begin(
     State(app): State<App>,
     origin: Origin,
@@ -88,7 +104,14 @@ pub async fn begin(
         .into_response())
 }
 
-/// Ends the session everywhere, not in this browser alone: somebody may have copied its cookie.
+/// Forget the cookie
+// Everywhere, not in this browser alone: somebody may have copied its cookie.
+#[utoipa::path(
+    delete,
+    path = "/v1/session",
+    operation_id = "delete_session",
+    responses((status = 204)),
+)]
 pub async fn end(State(app): State<App>, origin: Origin, headers: HeaderMap) -> Response {
     if let Some(session) = shown(&app, &headers) {
         over(&app, &session, origin, &headers).await;

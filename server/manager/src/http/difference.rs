@@ -11,6 +11,7 @@ use krakend_api as api;
 use krakend_domain::{ClusterState, Digest, FleetName, Publication, Role, Topic, VersionRecord};
 use serde::Deserialize;
 use serde_json::Value;
+use utoipa::{IntoParams, ToSchema};
 
 use super::{
     access::{Operator, Viewer},
@@ -19,6 +20,7 @@ use super::{
     deadline::deadline,
     document::{document, raw},
     findings,
+    openapi::common,
     problem::Failure,
     read::{Read, answer, labels, linearizable, view},
     threads::blocking,
@@ -28,23 +30,40 @@ use super::{
 use crate::{app::App, diff};
 
 /// Which versions; 0 is the empty document before the first.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct DiffQuery {
+    /// Version; 0 is the empty document; the one before `to` by default
     from: Option<u64>,
+    /// Version; the newest by default
     to: Option<u64>,
-    /// Viewers never see them.
+    /// `hidden`: one sees where secrets differ, and not what they are. Viewers never see them
     #[serde(default)]
+    #[param(inline)]
     secrets: Secrets,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[schema(default = "shown")]
 enum Secrets {
     #[default]
     Shown,
     Hidden,
 }
 
+/// What is different between two versions
+///
+/// By endpoint and backend, then what is outside of endpoints by JSON pointer; and as a unified diff, whole up to 2 MiB
+/// of text, beyond that with three lines around each change.
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/diff",
+    operation_id = "diff_versions",
+    params(common::Fleet, DiffQuery, common::Read),
+    responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn between(
     State(app): State<App>,
     Viewer(caller): Viewer,
@@ -65,7 +84,23 @@ pub async fn between(
     Ok(answer(&view, diff))
 }
 
-/// What publishing this document would change. Nothing is published.
+/// What publishing a document would change
+///
+/// The document is checked and not published. `to` in the answer is 0.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/diff",
+    operation_id = "diff_document",
+    params(
+        common::Fleet,
+        ("from" = Option<u64>, Query, description = "Version; the newest by default"),
+        ("secrets" = inline(Option<Secrets>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
+        common::Timeout,
+    ),
+    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+    responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn against(
     State(app): State<App>,
     Operator(_): Operator,
@@ -149,7 +184,19 @@ fn version<'a>(
     version.ok_or_else(|| Failure::not_found(format!("fleet {fleet} has no version {number}")))
 }
 
-/// Publishes an old version's content as the next version.
+/// Publish an old version's content as the next version
+///
+/// 409 `already-newest` when there is nothing to roll back, 409 `stale-parent` when `If-Match` or `parent` is given and
+/// is not the newest, 422 when the content does not pass the checks of today.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/rollback",
+    operation_id = "rollback",
+    params(common::Fleet, common::IfMatch, common::Write),
+    request_body(content = api::RollbackRequest),
+    responses((status = 201, body = api::Published, description = "Published"), (status = 410), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn rollback(
     State(app): State<App>,
     Operator(caller): Operator,
@@ -239,7 +286,25 @@ fn parent(headers: &HeaderMap, asked: &api::RollbackRequest) -> Result<Option<Di
     }
 }
 
-/// A version's document byte for byte, for a file.
+/// A version's document byte for byte
+///
+/// With its secrets.
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/versions/{number}/document",
+    operation_id = "export_version",
+    params(common::Fleet, ("number" = u64, Path, example = 1), common::Read),
+    responses(
+        (
+            status = 200, body = inline(common::Configuration),
+            description = "The document as it was published; the ETag is its digest",
+            headers(("ETag" = String, description = "The version's digest.")),
+        ),
+        (status = 410),
+        (status = 500),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn export(
     State(app): State<App>,
     Operator(_): Operator,

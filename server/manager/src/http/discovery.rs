@@ -9,30 +9,48 @@ use axum::{
 use krakend_domain::{ClusterState, NodeRecord, NodeState, Topic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use utoipa::{IntoParams, ToSchema, openapi::Object};
 
 use super::{
     access::Viewer,
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
 };
 use crate::app::App;
 
 /// Query of the discovery.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct DiscoveryQuery {
-    /// `manager` or `node`; both without it.
+    #[param(schema_with = roles)]
     role: Option<String>,
+    /// Only nodes of this fleet
     fleet: Option<String>,
 }
 
+fn roles() -> Object {
+    common::one_of(["manager", "node"], "Only these; both without it")
+}
+
 /// One target with its labels, as Prometheus reads it.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 struct Target {
+    #[schema(value_type = Vec<String>)]
     targets: [String; 1],
     labels: BTreeMap<&'static str, String>,
 }
 
-/// A token of the role viewer is enough. Managers and nodes are asked for apart, because only managers want a token.
+/// Targets for Prometheus (http_sd_configs): managers and nodes
+// Managers and nodes are asked for apart, because only managers want a token.
+#[utoipa::path(
+    get,
+    path = "/v1/discovery/prometheus",
+    operation_id = "discover_prometheus",
+    params(DiscoveryQuery, common::Read),
+    responses((status = 200, body = inline(Vec<Target>), description = "Targets with labels")),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn prometheus(
     State(app): State<App>,
     Viewer(_): Viewer,

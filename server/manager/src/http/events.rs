@@ -9,12 +9,14 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{ClusterState, FleetName, Topic};
 use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{
     access::Viewer,
     configuration,
     event_filter::EventFilter,
     event_stream::{Reader, stream},
+    openapi::common,
     present,
     problem::Failure,
     read::{self, Read, answer, view},
@@ -24,24 +26,55 @@ use crate::app::App;
 const MAX_HISTORY: usize = 1_000;
 
 /// Query of the events.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct EventsQuery {
-    /// A list, newest first, instead of the stream.
+    /// A list, newest first
     #[serde(default)]
     history: bool,
+    #[param(ignore)]
     limit: Option<usize>,
-    /// With `history`: where the page before ended, `INDEX.POSITION`.
+    /// With history: `next_cursor` of the page before
+    #[param(pattern = r"^[0-9]{1,18}(\.[0-9]{1,9})?$")]
     cursor: Option<String>,
-    /// Kinds with commas between them.
+    /// Of these kinds only, with commas between them
+    #[param(value_type = Option<Vec<api::EventKind>>, style = Form, explode = false, min_items = 1)]
     kind: Option<String>,
-    /// Events of this fleet alone; where there are live figures, it is their fleet, and events are of all.
+    /// With history or `live=false`: of this fleet only. Otherwise the fleet whose live figures are told, `default` unless said
+    #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleet: Option<String>,
-    /// In the stream: whether it tells nodes, managers and rates every two seconds, too.
+    /// In the stream: `false` leaves out the messages `heartbeat` and `live`, which tell status, managers, nodes and rates every 2 seconds
+    /// (the nodes of a fleet with more than 100 every 10 seconds). Instead a message without data comes every 10 seconds; its id is where
+    /// to resume
+    #[param(default = true)]
     live: Option<bool>,
-    /// Resume after this log index; the header Last-Event-ID wins.
+    /// Resume after this log index
     after: Option<u64>,
 }
 
+/// Event stream (Server-Sent Events), or a list with history=true
+///
+/// With live figures, a browser's session gets messages `ticket`, too: the newest one is good for `POST /v1/session` at
+/// any manager of the group. With `history=true` or `live=false` a `fleet` that neither is nor was is refused
+/// (`no-such-fleet`).
+#[utoipa::path(
+    get,
+    path = "/v1/events",
+    operation_id = "get_events",
+    params(EventsQuery, common::Limit, common::LastEventId, common::Read),
+    responses(
+        (
+            status = 200, description = "The stream, or with `history=true` a list, newest first.",
+            headers(("ETag" = String, description = "Of the list alone; for `If-None-Match`.")),
+            content(
+                (String = "text/event-stream"),
+                (api::EventList = "application/json")
+            ),
+        ),
+        (status = 410),
+    ),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn events(
     State(app): State<App>,
     Viewer(caller): Viewer,

@@ -11,10 +11,12 @@ use krakend_api as api;
 use krakend_domain::{Command, Topic};
 use krakend_raft::supported_level;
 use serde::Deserialize;
+use utoipa::ToSchema;
 
 use super::{
     access::{Admin, Viewer},
     known::known,
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
     tokens::parse,
@@ -22,12 +24,21 @@ use super::{
 };
 use crate::app::App;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Raise {
     level: u32,
 }
 
+/// Which commands and formats the group may use, and what each manager supports
+#[utoipa::path(
+    get,
+    path = "/v1/feature-level",
+    operation_id = "get_feature_level",
+    params(common::Read),
+    responses((status = 200, body = api::FeatureLevel)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -53,7 +64,17 @@ pub async fn show(
     Ok(answer(&view, body))
 }
 
-/// The leader refuses it while a voter does not support it, or has not answered.
+/// Raise the feature level; 409 while a voter does not support it. There is no way back
+// The leader refuses it, too, while a voter has not answered.
+#[utoipa::path(
+    post,
+    path = "/v1/feature-level",
+    operation_id = "post_feature_level",
+    params(common::Write),
+    request_body(content = inline(Raise)),
+    responses((status = 200, body = api::FeatureLevelRaised)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn raise(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -69,6 +90,7 @@ pub async fn raise(
     let written = write::propose(&app, &caller, &headers, &request, command).await?;
     // One that is reached already changes nothing.
     let reached = app.group.look(|state| state.meta().feature_level);
-    let body = serde_json::json!({ "level": asked.level.max(reached) });
+    let level = asked.level.max(reached);
+    let body = api::FeatureLevelRaised { level };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
 }

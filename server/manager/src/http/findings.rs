@@ -9,16 +9,19 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::FleetName;
 use krakend_gateway::{Finding, Report, Severity};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use super::{configuration::LARGE_BYTES, problem::Failure, threads::blocking};
 use crate::{app::App, nodes};
 
 /// Query of a check.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct CheckQuery {
-    /// Whether the kinds are wanted as well. Without it the answer is the bare list that it always was.
+    /// With `true` the answer is an object, which has the findings by kind as well.
     #[serde(default)]
+    #[param(default = false)]
     summary: bool,
 }
 
@@ -54,12 +57,20 @@ pub fn told(report: &Report) -> api::Checked {
 }
 
 /// The answer of a check that found no error.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum Answer {
+    List(Vec<api::Finding>),
+    WithSummary(api::Checked),
+}
+
 pub fn answer(report: &Report, query: &CheckQuery) -> Response {
     let told = told(report);
-    match query.summary {
-        true => Json(told).into_response(),
-        false => Json(told.findings).into_response(),
-    }
+    let answer = match query.summary {
+        true => Answer::WithSummary(told),
+        false => Answer::List(told.findings),
+    };
+    Json(answer).into_response()
 }
 
 /// The answer to a document that is refused.

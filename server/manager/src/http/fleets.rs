@@ -12,11 +12,14 @@ use krakend_domain::{
     Applied, ClusterState, Command, Fleet, FleetName, GatewayKind, NodeState, Topic,
 };
 use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{
     access::{Admin, Operator, Viewer},
     configuration::fleet_name,
-    health, present,
+    health,
+    openapi::common,
+    present,
     problem::Failure,
     read::{Read, answer, view},
     tokens::ListQuery,
@@ -24,6 +27,19 @@ use super::{
 };
 use crate::app::App;
 
+/// Fleets
+#[utoipa::path(
+    get,
+    path = "/v1/fleets",
+    operation_id = "get_fleets",
+    params(
+        ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before"),
+        common::LongLimit,
+        common::Read,
+    ),
+    responses((status = 200, body = api::FleetList)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn list(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -72,13 +88,29 @@ fn shown(state: &ClusterState, fleet: &Fleet) -> api::Fleet {
 }
 
 /// Query of a fleet that is made.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct CreateQuery {
-    /// `krakend` or `embedded`: what its nodes will run.
+    /// What its nodes will run. Of a fleet that is there it changes this word alone
+    #[param(value_type = Option<api::GatewayKind>)]
     gateway: Option<String>,
 }
 
-/// 201 where the fleet is new or meant for another gateway than before, 200 where it was so.
+/// Make a fleet
+///
+/// With `gateway` configurations are judged by what that gateway can do until the fleet has nodes; without, they are
+/// warned of what the embedded gateway would refuse. `gateway` needs feature level 11.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}",
+    operation_id = "put_fleets_fleet",
+    params(common::Fleet, CreateQuery, common::Write),
+    responses(
+        (status = 200, description = "It was there, and so"),
+        (status = 201, description = "Made, or meant for another gateway than before"),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn create(
     State(app): State<App>,
     Operator(caller): Operator,
@@ -113,7 +145,17 @@ pub async fn create(
     Ok(written.label(status.into_response()))
 }
 
-/// With its versions, which nothing brings back. Refused while nodes are in it.
+/// Remove a fleet that has no nodes, with its versions and join tokens
+///
+/// Needs feature level 8. What is removed comes back with a backup only.
+#[utoipa::path(
+    delete,
+    path = "/v1/fleets/{fleet}",
+    operation_id = "delete_fleets_fleet",
+    params(common::Fleet, common::Write),
+    responses((status = 204, description = "Removed")),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn remove(
     State(app): State<App>,
     Admin(caller): Admin,

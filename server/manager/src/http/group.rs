@@ -8,6 +8,7 @@ use krakend_raft::{GroupStatus, MemberStatus, StateView};
 use super::{
     access::Viewer,
     alarms, measurements,
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
 };
@@ -28,11 +29,27 @@ const STATUS: [Topic; 5] = [
     Topic::Clock,
 ];
 
+/// The process runs
+#[utoipa::path(
+    get,
+    path = "/livez",
+    operation_id = "get_livez",
+    responses((status = 200, body = String, description = "ok")),
+)]
 pub async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// 200 when this manager can answer reads and writes; otherwise 503 with the reason.
+/// This manager can answer reads and writes
+#[utoipa::path(
+    get,
+    path = "/readyz",
+    operation_id = "get_readyz",
+    responses(
+        (status = 200, description = "ready"),
+        (status = 503, description = "not ready, with the reason; also until the file `admin-token` is written"),
+    ),
+)]
 pub async fn readyz(State(app): State<App>) -> (StatusCode, String) {
     let view = app.group.stale();
     let not = |reason: &str| {
@@ -68,6 +85,15 @@ pub async fn readyz(State(app): State<App>) -> (StatusCode, String) {
     (StatusCode::OK, "ok\n".into())
 }
 
+/// The group in one screen
+#[utoipa::path(
+    get,
+    path = "/v1/status",
+    operation_id = "get_status",
+    params(common::Read),
+    responses((status = 200, body = api::GroupStatus)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn status(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -80,6 +106,15 @@ pub async fn status(
     Ok(answer(&view, body))
 }
 
+/// Managers of the group
+#[utoipa::path(
+    get,
+    path = "/v1/managers",
+    operation_id = "get_managers",
+    params(common::Read),
+    responses((status = 200, body = api::ManagerList)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn managers(
     State(app): State<App>,
     Viewer(_): Viewer,

@@ -12,12 +12,14 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{ClusterState, Command, FleetName, JoinRole, JoinTokenRecord, Millis, Topic};
 use serde::Deserialize;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
     access::{Admin, Caller},
     configuration::fleet_name,
     deadline::deadline,
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
     tokens::{ListQuery, created, expiry, parse, text_gone},
@@ -29,14 +31,19 @@ use crate::{
     trust::JoinToken,
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Create {
     #[serde(default = "default_fleet")]
+    #[schema(pattern = "^[a-z][a-z0-9-]{0,62}$", default = "default")]
     fleet: String,
+    /// Seconds for which the token is good
     #[serde(default = "default_ttl")]
+    #[schema(minimum = 1, maximum = 31622400, default = 3600)]
     ttl_s: u64,
+    /// Nodes that may join by it
     #[serde(default = "default_uses")]
+    #[schema(minimum = 1, maximum = 100000, default = 1)]
     max_uses: u32,
 }
 
@@ -53,6 +60,16 @@ fn default_uses() -> u32 {
     1
 }
 
+/// Make a join token for nodes
+#[utoipa::path(
+    post,
+    path = "/v1/join-tokens",
+    operation_id = "post_join_tokens",
+    params(common::Write),
+    request_body(content = inline(Create), description = "Fleet, lifetime, uses"),
+    responses((status = 201, body = api::NewJoinToken), (status = 404)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn create(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -147,6 +164,21 @@ async fn made_before(app: &App, headers: &HeaderMap, id: Uuid) -> Result<JoinTok
     same.ok_or_else(|| text_gone(id))
 }
 
+/// Join tokens: who made them, for what, and whether they can be used
+///
+/// Revoke one with `DELETE /v1/tokens/{id}`.
+#[utoipa::path(
+    get,
+    path = "/v1/join-tokens",
+    operation_id = "get_join_tokens",
+    params(
+        ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before", format = "uuid"),
+        common::LongLimit,
+        common::Read,
+    ),
+    responses((status = 200, body = api::JoinTokenList)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn list(
     State(app): State<App>,
     Admin(_): Admin,

@@ -11,9 +11,11 @@ use krakend_api as api;
 use krakend_domain::{ClusterState, Command, GossipKeyId, GossipKeyRecord, Keyring, Topic};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
+use utoipa::ToSchema;
 
 use super::{
     access::{Admin, Viewer},
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
     write,
@@ -21,16 +23,28 @@ use super::{
 use crate::{app::App, clock::rfc3339};
 
 const INITIAL: &str = "initial";
+
 /// Nodes that are listed by name.
 const MAX_NAMED: usize = 20;
 
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Install {
+    /// Whether packets are encrypted, too
     #[serde(default)]
+    #[schema(default = false)]
     encrypt: bool,
 }
 
+/// The gossip keys by name, the one in use, and the living nodes that have not taken over the newest ring
+#[utoipa::path(
+    get,
+    path = "/v1/keyring",
+    operation_id = "get_keyring",
+    params(common::Read),
+    responses((status = 200, body = api::KeyringStatus)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -73,7 +87,17 @@ fn status(app: &App, state: &ClusterState) -> api::KeyringStatus {
     }
 }
 
-/// The salt is drawn here, once; a repeated request is answered with what the first one made.
+/// Install a gossip key: all members accept it, none signs with it yet
+// The salt is drawn here, once; a repeated request is answered with what the first one made.
+#[utoipa::path(
+    post,
+    path = "/v1/keyring",
+    operation_id = "post_keyring",
+    params(common::Write),
+    request_body(content = inline(Option<Install>)),
+    responses((status = 201, body = api::GossipKeyInstalled)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn install(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -111,10 +135,22 @@ pub async fn install(
             first.map(|it| it.subject.clone())
         }
     };
-    let body = serde_json::json!({ "installed": installed });
+    let body = api::GossipKeyInstalled { installed };
     Ok(written.label((StatusCode::CREATED, Json(body)).into_response()))
 }
 
+/// Sign gossip with this key from now on; 409 while a living node does not hold it
+#[utoipa::path(
+    post,
+    path = "/v1/keyring/{key}/use",
+    operation_id = "post_keyring_key_use",
+    params(
+        ("key" = String, Path, description = "`initial`, or the id of an installed key", pattern = "^(initial|[0-9a-f]{16})$"),
+        common::Write,
+    ),
+    responses((status = 200, body = api::GossipKeyInUse)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn activate(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -128,11 +164,23 @@ pub async fn activate(
     };
     let request: [&[u8]; 2] = [b"POST keyring use", key.as_bytes()];
     let written = write::propose(&app, &caller, &headers, &request, command).await?;
-    let body = serde_json::json!({ "in_use": Keyring::name(id) });
+    let in_use = Keyring::name(id);
+    let body = api::GossipKeyInUse { in_use };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
 }
 
-/// 409 while a living node has not acknowledged the key that is in use instead.
+/// Accept this key no longer; 409 while a living node has not acknowledged the one in use
+#[utoipa::path(
+    delete,
+    path = "/v1/keyring/{key}",
+    operation_id = "delete_keyring_key",
+    params(
+        ("key" = String, Path, description = "`initial`, or the id of an installed key", pattern = "^(initial|[0-9a-f]{16})$"),
+        common::Write,
+    ),
+    responses((status = 200, body = api::GossipKeyRemoved)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn remove(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -146,7 +194,8 @@ pub async fn remove(
     };
     let request: [&[u8]; 2] = [b"DELETE keyring", key.as_bytes()];
     let written = write::propose(&app, &caller, &headers, &request, command).await?;
-    let body = serde_json::json!({ "removed": Keyring::name(id) });
+    let removed = Keyring::name(id);
+    let body = api::GossipKeyRemoved { removed };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
 }
 

@@ -8,10 +8,12 @@ use axum::{
 use krakend_domain::{Applied, Command, LicenseRecord, Topic};
 use krakend_raft::ProposeError;
 use serde::Deserialize;
+use utoipa::ToSchema;
 
 use super::{
     access::{Admin, Viewer},
     deadline::deadline,
+    openapi::common,
     present,
     problem::Failure,
     read::{Read, answer, view},
@@ -23,12 +25,22 @@ use crate::{
     licensing::{self, Refusal},
 };
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Install {
+    /// The licence as it was issued: a compact JWS
     token: String,
 }
 
+/// The licence and the seats
+#[utoipa::path(
+    get,
+    path = "/v1/license",
+    operation_id = "get_license",
+    params(common::Read),
+    responses((status = 200, body = krakend_api::License)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -42,7 +54,17 @@ pub async fn show(
     Ok(answer(&view, body))
 }
 
-/// Verified by the managers before it is proposed: no replica decides by a key that only it has.
+/// Install a licence
+// Verified by the managers before it is proposed: no replica decides by a key that only it has.
+#[utoipa::path(
+    put,
+    path = "/v1/license",
+    operation_id = "put_license",
+    params(common::Write),
+    request_body(content = inline(Install), description = "Compact JWS"),
+    responses((status = 200, body = krakend_api::License)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn install(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -72,7 +94,15 @@ pub async fn install(
     installed(&write::propose(&app, &caller, &headers, &request, command).await?)
 }
 
-/// What `install` would say, without installing.
+/// What installing a licence would say, without installing it
+#[utoipa::path(
+    post,
+    path = "/v1/license/verify",
+    operation_id = "post_license_verify",
+    request_body(content = inline(Install), description = "Compact JWS"),
+    responses((status = 200, body = krakend_api::License)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn check(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -135,6 +165,15 @@ fn installed(written: &write::Written) -> Result<Response, Failure> {
     Ok(written.label(Json(body).into_response()))
 }
 
+/// Remove the licence
+#[utoipa::path(
+    delete,
+    path = "/v1/license",
+    operation_id = "delete_license",
+    params(common::Write),
+    responses((status = 204)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn remove(
     State(app): State<App>,
     Admin(caller): Admin,

@@ -13,6 +13,7 @@ use krakend_api as api;
 use krakend_domain::{Command, EventKind, FleetName, JoinRole, ManagerChange};
 use krakend_raft::{ChangeError, MemberStatus};
 use serde::Deserialize;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
@@ -20,6 +21,7 @@ use super::{
     deadline::deadline,
     group,
     join_tokens::{self, Wanted, default_ttl},
+    openapi::common,
     problem::Failure,
     read, succession,
     tokens::parse,
@@ -27,20 +29,32 @@ use super::{
 };
 use crate::{app::App, control::changed};
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Add {
+    /// Seconds for which the token is good
     #[serde(default = "default_ttl")]
+    #[schema(minimum = 1, maximum = 31622400, default = 3600)]
     ttl_s: u64,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Transfer {
+    /// Name or id of a manager; the one whose log reaches furthest where it is absent
     to: Option<String>,
 }
 
-/// A join token with which one new manager obtains the group secret and becomes a learner.
+/// Invite a new manager: a join token for the group secret, good once
+#[utoipa::path(
+    post,
+    path = "/v1/managers",
+    operation_id = "post_managers",
+    params(common::Write),
+    request_body(content = inline(Option<Add>), description = "Lifetime"),
+    responses((status = 201, body = api::ManagerInvitation)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn add(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -76,6 +90,15 @@ pub async fn add(
     Ok(made.written.label(answer))
 }
 
+/// Take a manager out of the group; 409 `quorum-at-risk` where the rest could not write any more
+#[utoipa::path(
+    delete,
+    path = "/v1/managers/{manager}",
+    operation_id = "delete_managers_manager",
+    params(("manager" = String, Path, description = "Id, or a name that only one manager has"), common::Write),
+    responses((status = 204, description = "Removed")),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn remove(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -94,6 +117,15 @@ pub async fn remove(
     Ok(no_content(written))
 }
 
+/// Give a learner its vote now; 409 `silent-manager` or `catching-up` where it could not use it
+#[utoipa::path(
+    post,
+    path = "/v1/managers/{manager}/promote",
+    operation_id = "post_managers_manager_promote",
+    params(("manager" = String, Path, description = "Id, or a name that only one manager has"), common::Write),
+    responses((status = 204, description = "It is a voter")),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn promote(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -112,7 +144,19 @@ pub async fn promote(
     Ok(no_content(written))
 }
 
-/// Makes another voter the leader: the one that is named, else of those that answer the one whose log reaches furthest.
+/// Make another manager the leader
+#[utoipa::path(
+    post,
+    path = "/v1/leadership",
+    operation_id = "post_leadership",
+    params(common::Write),
+    request_body(
+        content = inline(Option<Transfer>),
+        description = "Name or id; absent: of the voters that answer the one that is furthest",
+    ),
+    responses((status = 200, body = api::LeadershipTransfer), (status = 404)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn transfer(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -421,38 +465,4 @@ impl From<ChangeError> for Failure {
 }
 
 #[cfg(test)]
-mod tests {
-    use krakend_raft::ManagerNode;
-
-    use super::*;
-
-    fn member(id: u128, matched: u64, reachable: Option<bool>) -> MemberStatus {
-        MemberStatus {
-            id: Uuid::from_u128(id),
-            node: ManagerNode::default(),
-            voter: true,
-            matched: reachable.map(|_| matched),
-            reachable,
-            moved: None,
-            last_error: None,
-        }
-    }
-
-    #[test]
-    fn the_lead_goes_to_the_furthest_that_answers_and_to_nobody_by_a_guess() {
-        let leader = Some(Uuid::from_u128(1));
-        let seen = |dead: Option<bool>| {
-            let leads = member(1, 9, Some(true));
-            successor(
-                vec![leads, member(2, 7, Some(true)), member(3, 9, dead)],
-                leader,
-            )
-        };
-        assert_eq!(seen(Some(true)).expect("one").id, Uuid::from_u128(3));
-        assert_eq!(seen(Some(false)).expect("one").id, Uuid::from_u128(2));
-        // What a follower knows when the leader does not answer it.
-        let unknown = (1..4).map(|id| member(id, 9, None)).collect();
-        let refused = successor(unknown, leader).expect_err("a guess");
-        assert!(refused.0.kind.ends_with("no-leader"), "{}", refused.0.kind);
-    }
-}
+mod tests;

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::{
     access::Viewer,
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
 };
@@ -17,9 +18,19 @@ use crate::{
 };
 
 const MINUTE_MS: u64 = 60_000;
+
 /// Minutes that are told at least and at most.
 const TOLD: [u64; 2] = [10, 60];
 
+/// How fast the group commits, how its managers follow, how gossip is doing
+#[utoipa::path(
+    get,
+    path = "/v1/measurements",
+    operation_id = "get_measurements",
+    params(common::Read),
+    responses((status = 200, body = api::Measurements)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,

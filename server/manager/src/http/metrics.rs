@@ -21,7 +21,15 @@ use super::{
 };
 use crate::{app::App, clock};
 
-/// Prometheus text format. Needs a token unless `metrics_open` is set.
+/// Prometheus metrics
+// Needs no token where `metrics_open` is set.
+#[utoipa::path(
+    get,
+    path = "/metrics",
+    operation_id = "get_metrics",
+    responses((status = 200, body = String, content_type = "application/openmetrics-text", description = "metrics")),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn metrics(
     State(app): State<App>,
     origin: Origin,

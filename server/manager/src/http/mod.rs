@@ -41,6 +41,7 @@ mod openapi;
 mod operations;
 mod present;
 mod problem;
+mod problem_types;
 mod raft_metrics;
 mod read;
 mod restart;
@@ -71,7 +72,7 @@ use axum::{
     http::{HeaderName, HeaderValue, header},
     middleware::{self, Next},
     response::Response,
-    routing::{delete, get, post, put},
+    routing::{MethodRouter, delete, get, post, put},
 };
 use krakend_proto::guests::Guests;
 use tokio::net::TcpListener;
@@ -125,10 +126,19 @@ pub async fn serve(app: App, listener: TcpListener) -> anyhow::Result<()> {
     .context("the HTTP port failed")
 }
 
+/// A path with what is answered there.
+type Route = (&'static str, MethodRouter<App>);
+
 fn router(app: App) -> Router {
-    size::at_most(routes(), MAX_BODY_BYTES)
+    let of = |routes: Vec<Route>| {
+        let routes = routes.into_iter();
+        routes.fold(Router::new(), |all, (path, methods)| {
+            all.route(path, methods)
+        })
+    };
+    size::at_most(of(routes()), MAX_BODY_BYTES)
         .merge(size::at_most(
-            with_documents(),
+            of(with_documents()),
             configuration::MAX_BODY_BYTES,
         ))
         .fallback(assets::serve)
@@ -142,103 +152,105 @@ fn router(app: App) -> Router {
 }
 
 /// What takes a whole configuration.
-fn with_documents() -> Router<App> {
-    Router::new()
-        .route(
+fn with_documents() -> Vec<Route> {
+    vec![
+        (
             "/v1/fleets/{fleet}/versions",
             post(configuration::publish)
                 .layer(middleware::from_fn(deadline::for_all_steps))
                 .get(configuration::list),
-        )
-        .route(
+        ),
+        (
             "/v1/fleets/{fleet}/diff",
             get(difference::between).post(difference::against),
-        )
-        .route("/v1/fleets/{fleet}/check", post(configuration::check))
+        ),
+        ("/v1/fleets/{fleet}/check", post(configuration::check)),
+    ]
 }
 
-fn routes() -> Router<App> {
-    Router::new()
-        .route("/livez", get(group::livez))
-        .route("/readyz", get(group::readyz))
-        .route("/metrics", get(metrics::metrics))
-        .route("/v1/openapi.json", get(openapi::document))
-        .route(
+fn routes() -> Vec<Route> {
+    vec![
+        ("/livez", get(group::livez)),
+        ("/readyz", get(group::readyz)),
+        ("/metrics", get(metrics::metrics)),
+        ("/v1/openapi.json", get(openapi::document)),
+        (
             "/v1/session",
             get(cookie::current).post(cookie::begin).delete(cookie::end),
-        )
-        .route("/v1/status", get(group::status))
-        .route("/v1/managers", get(group::managers).post(managers::add))
-        .route("/v1/managers/{manager}", delete(managers::remove))
-        .route("/v1/managers/{manager}/promote", post(managers::promote))
-        .route("/v1/leadership", post(managers::transfer))
-        .route("/v1/measurements", get(measurements::show))
-        .route("/v1/nodes", get(nodes::list))
-        .route("/v1/nodes/{id}", get(nodes::show).delete(nodes::remove))
-        .route("/v1/nodes/{id}/drain", post(operations::drain))
-        .route("/v1/nodes/{id}/undrain", post(operations::undrain))
-        .route("/v1/nodes/{id}/restart", post(restart::restart))
-        .route("/v1/nodes/{id}/document", get(operations::document))
-        .route("/v1/nodes/{id}/log", get(operations::log))
-        .route(
+        ),
+        ("/v1/status", get(group::status)),
+        ("/v1/managers", get(group::managers).post(managers::add)),
+        ("/v1/managers/{manager}", delete(managers::remove)),
+        ("/v1/managers/{manager}/promote", post(managers::promote)),
+        ("/v1/leadership", post(managers::transfer)),
+        ("/v1/measurements", get(measurements::show)),
+        ("/v1/nodes", get(nodes::list)),
+        ("/v1/nodes/{id}", get(nodes::show).delete(nodes::remove)),
+        ("/v1/nodes/{id}/drain", post(operations::drain)),
+        ("/v1/nodes/{id}/undrain", post(operations::undrain)),
+        ("/v1/nodes/{id}/restart", post(restart::restart)),
+        ("/v1/nodes/{id}/document", get(operations::document)),
+        ("/v1/nodes/{id}/log", get(operations::log)),
+        (
             "/v1/nodes/{id}/log-level",
             get(operations::node_log_level).put(operations::set_node_log_level),
-        )
-        .route("/v1/log", get(operations::manager_log))
-        .route(
+        ),
+        ("/v1/log", get(operations::manager_log)),
+        (
             "/v1/log-level",
             get(operations::log_level).put(operations::set_log_level),
-        )
-        .route("/v1/fleets", get(fleets::list))
-        .route(
+        ),
+        ("/v1/fleets", get(fleets::list)),
+        (
             "/v1/fleets/{fleet}",
             put(fleets::create).delete(fleets::remove),
-        )
-        .route(
+        ),
+        (
             "/v1/fleets/{fleet}/versions/{number}",
             get(configuration::show),
-        )
-        .route(
+        ),
+        (
             "/v1/fleets/{fleet}/versions/{number}/document",
             get(difference::export),
-        )
-        .route(
+        ),
+        (
             "/v1/fleets/{fleet}/rollback",
             post(difference::rollback).layer(middleware::from_fn(deadline::for_all_steps)),
-        )
-        .route("/v1/fleets/{fleet}/rollout", get(rollout::show))
-        .route(
+        ),
+        ("/v1/fleets/{fleet}/rollout", get(rollout::show)),
+        (
             "/v1/license",
             get(licensing::show)
                 .put(licensing::install)
                 .delete(licensing::remove),
-        )
-        .route("/v1/license/verify", post(licensing::check))
-        .route("/v1/clock", get(clock::show))
-        .route("/v1/clock/confirm", post(clock::confirm))
-        .route("/v1/clock/reset", post(clock::reset))
-        .route(
+        ),
+        ("/v1/license/verify", post(licensing::check)),
+        ("/v1/clock", get(clock::show)),
+        ("/v1/clock/confirm", post(clock::confirm)),
+        ("/v1/clock/reset", post(clock::reset)),
+        (
             "/v1/feature-level",
             get(feature_level::show).post(feature_level::raise),
-        )
-        .route("/v1/secret", get(secret::show))
-        .route("/v1/secret/rotate", post(secret::rotate))
-        .route("/v1/keyring", get(keyring::show).post(keyring::install))
-        .route("/v1/keyring/{key}", delete(keyring::remove))
-        .route("/v1/keyring/{key}/use", post(keyring::activate))
-        .route("/v1/statistics", get(statistics::query))
-        .route("/v1/discovery/prometheus", get(discovery::prometheus))
-        .route("/v1/events", get(events::events))
-        .route("/v1/audit", get(audit::list))
-        .route("/v1/audit/export", get(audit::export))
-        .route("/v1/audit/verify", get(audit::verify))
-        .route("/v1/tokens", get(tokens::list).post(tokens::create))
-        .route("/v1/tokens/{id}", delete(tokens::revoke))
-        .route(
+        ),
+        ("/v1/secret", get(secret::show)),
+        ("/v1/secret/rotate", post(secret::rotate)),
+        ("/v1/keyring", get(keyring::show).post(keyring::install)),
+        ("/v1/keyring/{key}", delete(keyring::remove)),
+        ("/v1/keyring/{key}/use", post(keyring::activate)),
+        ("/v1/statistics", get(statistics::query)),
+        ("/v1/discovery/prometheus", get(discovery::prometheus)),
+        ("/v1/events", get(events::events)),
+        ("/v1/audit", get(audit::list)),
+        ("/v1/audit/export", get(audit::export)),
+        ("/v1/audit/verify", get(audit::verify)),
+        ("/v1/tokens", get(tokens::list).post(tokens::create)),
+        ("/v1/tokens/{id}", delete(tokens::revoke)),
+        (
             "/v1/join-tokens",
             get(join_tokens::list).post(join_tokens::create),
-        )
-        .route("/v1/snapshot", get(snapshot::save))
+        ),
+        ("/v1/snapshot", get(snapshot::save)),
+    ]
 }
 
 /// What pages may load and ask; the dashboard's own page adds the other managers.

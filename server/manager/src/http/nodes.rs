@@ -6,11 +6,13 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{ClusterState, Command, FleetName, NodeId, Topic};
 use serde::Deserialize;
+use utoipa::IntoParams;
 use uuid::Uuid;
 
 use super::{
     access::{Operator, Viewer},
     configuration::fleet_name,
+    openapi::common,
     present,
     problem::Failure,
     read::{Read, answer, view},
@@ -21,17 +23,32 @@ use crate::{app::App, clock::rfc3339};
 const MAX_PAGE: usize = 1_000;
 
 /// Query of the node list.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct ListQuery {
-    /// Id after which the page begins.
+    /// `next_cursor` of the page before
+    #[param(pattern = "^(krakend_)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")]
     cursor: Option<String>,
+    #[param(ignore)]
     limit: Option<usize>,
+    /// In this state only
     state: Option<api::NodeState>,
+    /// Of this fleet only
+    #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleet: Option<String>,
-    /// Part of the name, the id or the gateway's address, whatever the case.
+    /// Part of the name, the id or the gateway's address
     q: Option<String>,
 }
 
+/// Nodes
+#[utoipa::path(
+    get,
+    path = "/v1/nodes",
+    operation_id = "get_nodes",
+    params(ListQuery, common::LongLimit, common::Read),
+    responses((status = 200, body = api::NodeList)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn list(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -123,6 +140,15 @@ pub fn first_page(app: &App, state: &ClusterState, fleet: &FleetName) -> api::No
     }
 }
 
+/// One node
+#[utoipa::path(
+    get,
+    path = "/v1/nodes/{id}",
+    operation_id = "get_nodes_id",
+    params(common::Node, common::Read),
+    responses((status = 200, body = api::Node)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -159,7 +185,16 @@ fn unknown(state: &ClusterState, id: NodeId) -> String {
     )
 }
 
-/// Frees the node's seat. One that still runs joins again by itself when a seat is free.
+/// Free the node's seat
+// One that still runs joins again by itself when a seat is free.
+#[utoipa::path(
+    delete,
+    path = "/v1/nodes/{id}",
+    operation_id = "delete_nodes_id",
+    params(common::Node, common::Write),
+    responses((status = 204)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn remove(
     State(app): State<App>,
     Operator(caller): Operator,

@@ -13,10 +13,12 @@ use krakend_domain::{Command, NodeId};
 use krakend_log::Place;
 use krakend_proto::node::{ReadDocument, ReadLog, ReadLogLevel, SetLogLevel, question::Question};
 use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{
     access::{Admin, Caller, Operator},
     nodes::parse_id,
+    openapi::common,
     problem::Failure,
     read, write,
 };
@@ -30,11 +32,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 const MAX_LINES: u32 = 2_000;
 
 /// Query of a log.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct LogQuery {
-    /// The newest so many lines, or the first so many after `after`.
+    /// The newest so many, at most 2,000
+    #[param(default = 200)]
     lines: Option<u32>,
-    /// `last` of an earlier answer.
+    /// `last` of an earlier answer: the first lines that were written after it, `lines` at most
+    #[param(pattern = r"^[0-9]{1,19}\.[0-9]{1,19}$")]
     after: Option<String>,
 }
 
@@ -67,6 +72,17 @@ impl From<AskNodeError> for Failure {
     }
 }
 
+/// Take a node out of traffic: its health path answers 503, it keeps its seat
+///
+/// Needs feature level 5. Lasts until `undrain`, also over restarts of the node.
+#[utoipa::path(
+    post,
+    path = "/v1/nodes/{id}/drain",
+    operation_id = "drain_node",
+    params(common::Node, common::Write),
+    responses((status = 204)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn drain(
     state: State<App>,
     caller: Operator,
@@ -76,6 +92,15 @@ pub async fn drain(
     set_draining(state, caller, path, headers, true).await
 }
 
+/// Let a drained node take traffic again
+#[utoipa::path(
+    post,
+    path = "/v1/nodes/{id}/undrain",
+    operation_id = "undrain_node",
+    params(common::Node, common::Write),
+    responses((status = 204)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn undrain(
     state: State<App>,
     caller: Operator,
@@ -103,6 +128,21 @@ async fn set_draining(
     Ok(written.no_content())
 }
 
+/// The newest log lines of a node and its gateway
+///
+/// Asked of the node over its session.
+#[utoipa::path(
+    get,
+    path = "/v1/nodes/{id}/log",
+    operation_id = "get_node_log",
+    params(common::Node, LogQuery),
+    responses(
+        (status = 200, body = api::NodeLog, description = "NodeLog, oldest first"),
+        (status = 409),
+        (status = 504),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn log(
     State(app): State<App>,
     Operator(_): Operator,
@@ -133,7 +173,21 @@ pub async fn log(
     }))
 }
 
-/// The configuration that a node has and its fleet has not, with all its secrets.
+/// The configuration that a node has and its fleet has not
+///
+/// Its file where somebody changed it by hand, its own before the fleet's first version; to be published as it is, or
+/// after a look.
+#[utoipa::path(
+    get,
+    path = "/v1/nodes/{id}/document",
+    operation_id = "node_document",
+    params(common::Node, common::Timeout),
+    responses(
+        (status = 200, body = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+        (status = 409),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn document(
     State(app): State<App>,
     Operator(_): Operator,
@@ -152,6 +206,21 @@ pub async fn document(
     Ok((json, answer.document).into_response())
 }
 
+/// What a node logs
+///
+/// Asked of the node over its session.
+#[utoipa::path(
+    get,
+    path = "/v1/nodes/{id}/log-level",
+    operation_id = "get_node_log_level",
+    params(common::Node),
+    responses(
+        (status = 200, body = api::LogLevel, description = "What is logged at the moment"),
+        (status = 409),
+        (status = 504),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn node_log_level(
     State(app): State<App>,
     Operator(_): Operator,
@@ -167,6 +236,21 @@ pub async fn node_log_level(
     Ok(Json(api::LogLevel { level }))
 }
 
+/// Change what a node logs, until its next start
+#[utoipa::path(
+    put,
+    path = "/v1/nodes/{id}/log-level",
+    operation_id = "set_node_log_level",
+    params(common::Node),
+    request_body(content = api::LogLevel, description = "The level"),
+    responses(
+        (status = 200, body = api::LogLevel, description = "What is logged from now on"),
+        (status = 409),
+        (status = 415),
+        (status = 504),
+    ),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn set_node_log_level(
     State(app): State<App>,
     Operator(caller): Operator,
@@ -190,7 +274,15 @@ pub async fn set_node_log_level(
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
-/// Of the manager that answers.
+/// The newest log lines of the manager that answers
+#[utoipa::path(
+    get,
+    path = "/v1/log",
+    operation_id = "get_log",
+    params(LogQuery),
+    responses((status = 200, body = api::ManagerLog, description = "ManagerLog, oldest first")),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn manager_log(
     State(app): State<App>,
     Operator(_): Operator,
@@ -211,13 +303,28 @@ pub async fn manager_log(
     }))
 }
 
-/// Of the manager that answers.
+/// What the manager that answers logs
+#[utoipa::path(
+    get,
+    path = "/v1/log-level",
+    operation_id = "get_log_level",
+    responses((status = 200, body = api::LogLevel, description = "The level")),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn log_level(Operator(_): Operator) -> Json<api::LogLevel> {
     let level = Some(krakend_log::level());
     Json(api::LogLevel { level })
 }
 
-/// Of the manager that answers, until its next start.
+/// Change what the manager that answers logs, until its next start
+#[utoipa::path(
+    put,
+    path = "/v1/log-level",
+    operation_id = "set_log_level",
+    request_body(content = api::LogLevel, description = "The level"),
+    responses((status = 200, body = api::LogLevel, description = "What is logged from now on"), (status = 415)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn set_log_level(
     State(app): State<App>,
     Admin(caller): Admin,

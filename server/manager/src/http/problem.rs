@@ -6,6 +6,8 @@ use krakend_api::{PROBLEM_CONTENT_TYPE, Problem};
 use krakend_domain::Rejected;
 use krakend_raft::{ProposeError, ReadError};
 
+use super::problem_types;
+
 /// An error answer (RFC 9457).
 #[derive(Debug)]
 pub struct Failure(pub Box<Problem>);
@@ -13,8 +15,12 @@ pub struct Failure(pub Box<Problem>);
 const TYPE_PREFIX: &str = "urn:krakend-cluster-manager:problem:";
 
 impl Failure {
-    /// `kind` is stable and kebab-case.
+    /// `kind` is one of `problem_types.rs`.
     pub fn new(status: StatusCode, kind: &str, detail: impl Into<String>) -> Self {
+        debug_assert!(
+            problem_types::is_listed(kind, status.as_u16()),
+            "{kind} with {status} is not in http/problem_types.rs"
+        );
         Self(Box::new(Problem {
             kind: format!("{TYPE_PREFIX}{kind}"),
             title: status.canonical_reason().unwrap_or("Error").into(),

@@ -15,6 +15,7 @@ use krakend_proto::node::{Restart, question::Question};
 use super::{
     access::{Caller, Operator},
     nodes::parse_id,
+    openapi::common,
     operations::known,
     problem::Failure,
     write,
@@ -27,7 +28,17 @@ use crate::{
 /// A restart waits until the new gateway is healthy.
 const WITHIN: Duration = Duration::from_secs(45);
 
-/// Answers when the new gateway serves, or says why the old one goes on.
+/// Start a node's gateway anew without losing a request
+///
+/// Answers when the new gateway serves.
+#[utoipa::path(
+    post,
+    path = "/v1/nodes/{id}/restart",
+    operation_id = "restart_gateway",
+    params(common::Node, common::Write),
+    responses((status = 200, body = api::NodeRestart, description = "It serves"), (status = 410)),
+    security(("bearer" = ["operator"])),
+)]
 pub async fn restart(
     State(app): State<App>,
     Operator(caller): Operator,

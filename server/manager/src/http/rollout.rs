@@ -11,10 +11,12 @@ use krakend_api as api;
 use krakend_domain::{ClusterState, NodeRecord, NodeState, Topic, VersionRecord};
 use krakend_raft::StateView;
 use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::{
     access::Viewer,
     configuration::{existing, fleet_name},
+    openapi::common,
     present,
     problem::Failure,
     read::{Read, answer, parse_wait, view},
@@ -22,15 +24,32 @@ use super::{
 use crate::{app::App, clock::rfc3339};
 
 /// Which version, and for how long to wait.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub struct RolloutQuery {
-    /// The newest where it is not named.
+    /// The newest by default
     version: Option<u64>,
+    /// Alone: answer when no node is awaited any more, or after this time. With `index`: a blocking read as everywhere.
+    #[param(
+        default = "5m",
+        pattern = "^([0-5]?[0-9]{1,2}s|600s|[0-9]{1,5}ms|[0-9]m|10m)$"
+    )]
     wait: Option<String>,
+    #[param(ignore)]
     index: Option<u64>,
 }
 
-/// With `wait` alone the answer comes when no node is awaited any more; with `index` at the next change, as everywhere.
+/// How far the nodes are with a version
+///
+/// Nodes that are active or unreachable count. A refusal is the gateway's own words.
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/rollout",
+    operation_id = "show_rollout",
+    params(common::Fleet, RolloutQuery, common::Read),
+    responses((status = 200, body = api::Rollout)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,

@@ -14,10 +14,12 @@ use krakend_domain::{
 };
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
+use utoipa::ToSchema;
 
 use super::{
     access::{Admin, Viewer},
     known,
+    openapi::common,
     problem::Failure,
     read::{Read, answer, view},
     write,
@@ -31,12 +33,23 @@ use crate::{
 /// Nodes that are listed by name.
 const MAX_NAMED: usize = 20;
 
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Rotate {
+    /// Name of a secret; the newest where it is absent
+    #[schema(pattern = "^[0-9a-f]{16}$")]
     to: Option<String>,
 }
 
+/// Which group secrets the managers hold and use, by name, who still needs an old one, and what to do next
+#[utoipa::path(
+    get,
+    path = "/v1/secret",
+    operation_id = "get_secret",
+    params(common::Read),
+    responses((status = 200, body = api::SecretStatus)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn show(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -194,7 +207,17 @@ fn text(step: &SecretStep) -> String {
     }
 }
 
-/// The leader refuses it while a voter does not hold it, or has not answered.
+/// Begin to use the newest secret, or the one named in `to`; 409 while a voter does not hold it
+// The leader refuses it, too, while a voter has not answered.
+#[utoipa::path(
+    post,
+    path = "/v1/secret/rotate",
+    operation_id = "post_secret_rotate",
+    params(common::Write),
+    request_body(content = inline(Option<Rotate>)),
+    responses((status = 200, body = api::SecretInUse), (status = 404)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn rotate(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -221,8 +244,8 @@ pub async fn rotate(
         return match write::first(&app, &caller, &headers, &request).await {
             Some(first) => {
                 let written = first.map_err(Failure::from)?;
-                Ok(written
-                    .label(Json(serde_json::json!({ "in_use": id.to_string() })).into_response()))
+                let in_use = id.to_string();
+                Ok(written.label(Json(api::SecretInUse { in_use }).into_response()))
             }
             None => Err(Failure::new(
                 StatusCode::CONFLICT,
@@ -239,7 +262,8 @@ pub async fn rotate(
         by: caller.name.clone(),
     };
     let written = write::propose(&app, &caller, &headers, &request, command).await?;
-    let body = serde_json::json!({ "in_use": id.to_string() });
+    let in_use = id.to_string();
+    let body = api::SecretInUse { in_use };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
 }
 

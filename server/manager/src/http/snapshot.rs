@@ -22,6 +22,7 @@ use tokio_util::io::ReaderStream;
 
 use super::{
     access::Admin,
+    openapi::common,
     problem::Failure,
     read::{Read, view},
 };
@@ -41,6 +42,24 @@ struct Spooled {
     written: WrittenBackup,
 }
 
+/// A backup of everything that the group keeps
+///
+/// Streamed. The same index gives the same file on every manager. `krakend-cluster-manager snapshot inspect` reads it.
+#[utoipa::path(
+    get,
+    path = "/v1/snapshot",
+    operation_id = "get_snapshot",
+    params(common::Consistency, common::IfNoneMatch),
+    responses(
+        (
+            status = 200, body = String, content_type = "application/octet-stream",
+            description = "The backup. ETag and Content-Digest are the file's SHA-256.",
+            headers(("ETag" = String, description = "The file's SHA-256.")),
+        ),
+        (status = 507),
+    ),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn save(
     State(app): State<App>,
     Admin(caller): Admin,

@@ -1,21 +1,22 @@
 //! Statistics: what was asked, and the answer in the API's shapes. What is found and how is `krakend_domain`'s.
 
+mod asked;
+
 use axum::{
     extract::{Query, State},
     response::Response,
 };
 use krakend_api as api;
 use krakend_domain::{
-    Cells, ClusterState, FleetName, MINUTE_MS, Merged, NodeId, NodeRow, NodeState, Order,
-    QueryError, RecentSample, Row, SeriesRow, Sketch, StatisticsAnswer, StatisticsQuery as Asked,
-    StepFigures, Topic, plan_step, query_statistics,
+    Cells, ClusterState, FleetName, MINUTE_MS, Merged, NodeId, NodeRow, NodeState, RecentSample,
+    Row, SeriesRow, Sketch, StatisticsAnswer, StatisticsQuery as Asked, StepFigures, Topic,
+    query_statistics,
 };
-use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use super::{
     access::Viewer,
-    configuration, last_minutes,
+    last_minutes,
+    openapi::common,
     present::latency,
     problem::Failure,
     read::{Read, answer, view},
@@ -23,45 +24,23 @@ use super::{
 };
 use crate::{
     app::App,
-    clock::{self, parse_rfc3339, rfc3339},
-    duration::parse_duration,
+    clock::{self, rfc3339},
 };
+
+pub use asked::{StatisticsQuery, bad_range, understood};
 
 /// A node that has not reported for this long is left out of the live figures.
 const LIVE_WITHIN_MS: u64 = 60_000;
-const MAX_TOP: usize = 2_000;
-const MAX_RANGE_S: u64 = 31 * 86_400;
 
-/// Query of the statistics.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct StatisticsQuery {
-    /// Absent: that of the node, or else `default`.
-    fleet: Option<String>,
-    node: Option<Uuid>,
-    endpoint: Option<String>,
-    method: Option<String>,
-    backend: Option<String>,
-    from: Option<String>,
-    to: Option<String>,
-    /// Instead of `from` and `to`: the last so many seconds.
-    range_s: Option<u64>,
-    step: Option<String>,
-    top: Option<usize>,
-    order: Option<String>,
-}
-
-impl StatisticsQuery {
-    /// Who names a node alone means the fleet that it is in.
-    fn settle(&mut self, state: &ClusterState) {
-        let Some(id) = self.node.map(NodeId).filter(|_| self.fleet.is_none()) else {
-            return;
-        };
-        let known = state.node(id).map(|node| &node.fleet);
-        let known = known.or_else(|| state.former_node(id).map(|node| &node.fleet));
-        self.fleet = known.map(FleetName::to_string);
-    }
-}
-
+/// Statistics of a range
+#[utoipa::path(
+    get,
+    path = "/v1/statistics",
+    operation_id = "get_statistics",
+    params(StatisticsQuery, common::Read),
+    responses((status = 200, body = api::Statistics), (status = 500)),
+    security(("bearer" = ["viewer"])),
+)]
 pub async fn query(
     State(app): State<App>,
     Viewer(_): Viewer,
@@ -98,71 +77,6 @@ pub async fn query(
         }
     };
     Ok(answer(&view, body))
-}
-
-pub(super) fn bad_range(error: QueryError) -> Failure {
-    Failure::bad_request("bad-range", error.to_string())
-}
-
-pub(super) fn understood(query: StatisticsQuery, now: u64) -> Result<Asked, Failure> {
-    let fleet = match &query.fleet {
-        Some(name) => configuration::fleet_name(name)?,
-        None => FleetName::default_fleet(),
-    };
-    let to = time("to", query.to.as_deref())?.unwrap_or(now + MINUTE_MS);
-    let range = query.range_s.unwrap_or(3_600).min(MAX_RANGE_S) * 1000;
-    let from = time("from", query.from.as_deref())?.unwrap_or(to.saturating_sub(range + MINUTE_MS));
-    let step = query.step.as_deref().map(step).transpose()?;
-    let (from_ms, to_ms, step_ms) = plan_step((from, to), step, now).map_err(bad_range)?;
-    let order = match query.order.as_deref() {
-        None | Some("requests") => Order::Requests,
-        Some("errors") => Order::Errors,
-        Some("p99") => Order::P99,
-        Some("bytes") => Order::Bytes,
-        Some(other) => {
-            return Err(Failure::bad_request(
-                "bad-order",
-                format!("`order` is {other:?}: take requests, errors, p99 or bytes"),
-            ));
-        }
-    };
-    if query.top.is_some_and(|top| top == 0 || top > MAX_TOP) {
-        return Err(Failure::bad_request(
-            "bad-top",
-            format!("`top` is 1 to {MAX_TOP}"),
-        ));
-    }
-    Ok(Asked {
-        fleet,
-        node: query.node.map(NodeId),
-        endpoint: query.endpoint,
-        method: query.method,
-        backend: query.backend,
-        from_ms,
-        to_ms,
-        step_ms,
-        top: query.top,
-        order,
-    })
-}
-
-fn step(text: &str) -> Result<u64, Failure> {
-    let parsed = parse_duration(text);
-    let parsed =
-        parsed.map_err(|error| Failure::bad_request("bad-step", format!("`step`: {error}")))?;
-    Ok(parsed.saturating_mul(1000))
-}
-
-fn time(name: &str, text: Option<&str>) -> Result<Option<u64>, Failure> {
-    text.map(|text| {
-        parse_rfc3339(text).ok_or_else(|| {
-            Failure::bad_request(
-                "bad-time",
-                format!("`{name}` is {text:?}: write RFC 3339, for instance 2026-11-21T10:00:00Z"),
-            )
-        })
-    })
-    .transpose()
 }
 
 /// Figures of the newest samples over the fleet: rate, errors, latency.
@@ -429,25 +343,10 @@ fn rate((requests, covered_ms): &(u64, u64)) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::GatewayKind;
+    use krakend_domain::{GatewayKind, Order};
 
     use super::*;
     use crate::tested::{Group, NODE, START};
-
-    fn query_of(text: &str) -> Result<Asked, Failure> {
-        let uri = format!("http://m/v1/statistics?{text}").parse();
-        let Query(query) = Query::try_from_uri(&uri.expect("a URI")).expect("a query");
-        understood(query, START)
-    }
-
-    #[test]
-    fn the_longest_range_is_answered_and_a_step_that_is_not_kept_says_which_are() {
-        let month = query_of("range_s=2678400").expect("31 days");
-        assert_eq!(month.step_ms, 60 * MINUTE_MS);
-        let live = query_of("range_s=300&step=10s").expect("the last minutes");
-        assert_eq!(live.step_ms, 10_000);
-        assert!(query_of("range_s=3600&step=10s").is_err());
-    }
 
     /// The backend's time-outs: of the fleet, over time, of the node beside it, and of the node that is asked for alone.
     fn timeouts(gateway: GatewayKind) -> Vec<Option<u64>> {

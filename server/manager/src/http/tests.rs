@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 use tower::ServiceExt;
 use uuid::Uuid;
 
-use super::{deadline::deadline, router, stall::Peer, succession, watch, write};
+use super::{deadline::deadline, router, stall::Peer, succession, watch};
 use crate::{
     app::{self, App},
     clock, control,
@@ -90,7 +90,7 @@ impl Manager {
         }
     }
 
-    fn ask(
+    pub fn ask(
         &self,
         request: &str,
         key: Option<&str>,
@@ -106,6 +106,18 @@ impl Manager {
         let request = request.body(Body::empty()).expect("a request");
         let answer = self.api.clone().oneshot(request);
         async move { answer.await.expect("an answer") }
+    }
+
+    /// With a body, and as a first version where it is a publication.
+    pub async fn tell(&self, method: &str, path: &str, body: String) -> Response {
+        let request = Request::builder().method(method).uri(path);
+        let request = request
+            .header(header::AUTHORIZATION, format!("Bearer {}", self.token))
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::IF_NONE_MATCH, "*");
+        let request = request.body(Body::from(body)).expect("a request");
+        let answer = self.api.clone().oneshot(request).await;
+        answer.expect("an answer")
     }
 
     /// As the dashboard does, from an address.
@@ -217,11 +229,8 @@ async fn a_quarantined_manager_feeds_no_streams_and_no_blocking_reads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_here() {
     let manager = Manager::start().await;
-    until("an audit trail", || {
-        let level = manager.app.group.look(|state| state.meta().feature_level);
-        level >= write::AUDIT_LEVEL
-    })
-    .await;
+    let has_trail = || manager.app.group.look(|state| !state.is_forming());
+    until("an audit trail", has_trail).await;
     let id = Uuid::from_u128(7);
     let create = Command::CreateToken(TokenRecord {
         id,
@@ -273,11 +282,8 @@ async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_
 async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     let manager = Manager::start().await;
     let app = &manager.app;
-    until("an audit trail", || {
-        let level = app.group.look(|state| state.meta().feature_level);
-        level >= write::AUDIT_LEVEL
-    })
-    .await;
+    let has_trail = || app.group.look(|state| !state.is_forming());
+    until("an audit trail", has_trail).await;
     let text = |id: Uuid| app.trust.ring().in_use().token_text(id);
     let [old, gone, stranger] = [7, 8, 9].map(Uuid::from_u128);
     for (id, expires_ms) in [(old, Some(clock::now_ms() + 1)), (gone, None)] {
@@ -319,11 +325,8 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_ends_the_session_with_its_streams_and_tickets_and_no_other() {
     let manager = Manager::start().await;
-    until("an audit trail", || {
-        let level = manager.app.group.look(|state| state.meta().feature_level);
-        level >= write::AUDIT_LEVEL
-    })
-    .await;
+    let has_trail = || manager.app.group.look(|state| !state.is_forming());
+    until("an audit trail", has_trail).await;
     let token = manager.token.clone();
     let [mine, other] = [manager.sign_in(&token).await, manager.sign_in(&token).await];
     let mut stream = manager.browse("/v1/events", &mine).await.into_body();

@@ -1,7 +1,8 @@
 //! What keeps a browser signed in when its page goes on at a manager that it knows by another host name.
 //!
 //! The cookie is of the host that set it. So the event stream of a browser's session brings the page a ticket every few seconds,
-//! and the page, once there, signs in with the newest one in the place of a token.
+//! and the page, once there, signs in with the newest one in the place of a token. Nobody keeps a list of used ones, so they are
+//! short-lived instead of good for once.
 
 use krakend_domain::{ClusterState, Digest, TokenId};
 

@@ -7,15 +7,17 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{Applied, Command, Digest, Role, TokenRecord, TokenScope, Topic};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use sha2::Digest as _;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
     access::Admin,
     configuration::fleet_name,
     deadline::deadline,
+    openapi::common,
     present,
     problem::Failure,
     read::{Read, answer, view},
@@ -27,18 +29,29 @@ use crate::{
 };
 
 const MAX_TTL_S: u64 = 366 * 86_400;
+
 /// Fleets that a token may be bound to.
 const MAX_SCOPE: usize = 100;
 
-#[derive(Deserialize)]
+/// Name, role, and what narrows them
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Create {
+    #[schema(min_length = 1, max_length = 100)]
     name: String,
     role: api::Role,
+    /// Seconds until it ends; until revoked where it is absent
+    #[schema(minimum = 1, maximum = 31622400)]
     ttl_s: Option<u64>,
+    /// It may change these fleets only
     #[serde(default)]
+    #[schema(max_items = 100, pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleets: Vec<String>,
+    /// On each manager
+    #[schema(minimum = 1, maximum = 1000000)]
     requests_per_s: Option<u32>,
+    /// On each manager
+    #[schema(minimum = 1, maximum = 100000)]
     concurrent: Option<u32>,
 }
 
@@ -67,22 +80,19 @@ impl<I: PartialOrd + ToString> ListQuery<I> {
     }
 }
 
-/// A token as lists show it.
-#[derive(Serialize)]
-struct Shown {
-    id: String,
-    name: String,
-    role: api::Role,
-    created_by: String,
-    expires_at: Option<String>,
-    fleets: Vec<String>,
-    requests_per_s: Option<u32>,
-    concurrent: Option<u32>,
-    /// Only in the answer that made it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    token: Option<String>,
-}
-
+/// API tokens
+#[utoipa::path(
+    get,
+    path = "/v1/tokens",
+    operation_id = "get_tokens",
+    params(
+        ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before", format = "uuid"),
+        common::LongLimit,
+        common::Read,
+    ),
+    responses((status = 200, body = api::TokenList)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn list(
     State(app): State<App>,
     Admin(_): Admin,
@@ -92,16 +102,17 @@ pub async fn list(
     let view = view(&app, &read, &[Topic::Tokens]).await?;
     let (page, next_cursor) = query.page(view.state.tokens(), |token| token.id);
     let tokens = page.into_iter();
-    let tokens: Vec<_> = tokens
-        .map(|token| shown(token, view.state.token_scope(token.id), None))
-        .collect();
-    let body = serde_json::json!({ "tokens": tokens, "next_cursor": next_cursor });
+    let tokens = tokens.map(|token| shown(token, view.state.token_scope(token.id), None));
+    let body = api::TokenList {
+        tokens: tokens.collect(),
+        next_cursor,
+    };
     Ok(answer(&view, body))
 }
 
-fn shown(token: &TokenRecord, scope: Option<&TokenScope>, text: Option<String>) -> Shown {
+fn shown(token: &TokenRecord, scope: Option<&TokenScope>, text: Option<String>) -> api::Token {
     let scope = scope.cloned().unwrap_or_default();
-    Shown {
+    api::Token {
         id: token.id.to_string(),
         name: token.name.clone(),
         role: present::role(token.role),
@@ -140,6 +151,16 @@ fn scope(asked: &Create) -> Result<Option<TokenScope>, Failure> {
     }))
 }
 
+/// Make an API token
+#[utoipa::path(
+    post,
+    path = "/v1/tokens",
+    operation_id = "post_tokens",
+    params(common::Write),
+    request_body(content = inline(Create)),
+    responses((status = 201, body = api::Token), (status = 404)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn create(
     State(app): State<App>,
     Admin(caller): Admin,
@@ -227,6 +248,15 @@ pub fn created(written: &Written) -> Result<(Uuid, Option<u64>), Failure> {
     }
 }
 
+/// Revoke an API or join token
+#[utoipa::path(
+    delete,
+    path = "/v1/tokens/{id}",
+    operation_id = "delete_tokens_id",
+    params(("id" = String, Path, format = "uuid"), common::Write),
+    responses((status = 204)),
+    security(("bearer" = ["admin"])),
+)]
 pub async fn revoke(
     State(app): State<App>,
     Admin(caller): Admin,

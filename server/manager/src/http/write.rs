@@ -14,8 +14,6 @@ use super::{access::Caller, deadline::deadline, problem::Failure, read, shared::
 use crate::app::App;
 
 const MAX_KEY: usize = 255;
-/// From this feature level on writes are audited.
-pub const AUDIT_LEVEL: u32 = 5;
 
 /// What a write did, and the log index that did it.
 #[derive(Debug)]
@@ -142,7 +140,7 @@ async fn allowed(
 }
 
 /// Writes into the audit trail what is done that is not in the group's state, also for who is bound to fleets: whether it may was
-/// asked before. Groups below the level of the trail have none.
+/// asked before. A group that forms has no trail.
 ///
 /// # Errors
 /// As any write.

@@ -13,8 +13,6 @@ use krakend_domain::{ClusterState, Command, MINUTE_MS, Millis, Tier};
 use crate::{app::App, control::propose};
 use send::{Later, Sender};
 
-/// From this feature level on there is something to pass on.
-const LEVEL: u32 = 5;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Minutes in one request, and late ones.
 const MINUTES_AT_ONCE: usize = 10;
@@ -37,8 +35,7 @@ pub async fn run(app: App) -> Result<()> {
             () = app.stop.cancelled() => return Ok(()),
         }
         wait = LOOK_EVERY;
-        let level = app.group.stale().state.meta().feature_level;
-        if !app.group.leadership().borrow().is_me || level < LEVEL {
+        if !app.group.leadership().borrow().is_me {
             continue;
         }
         let done = tokio::select! {

@@ -20,8 +20,6 @@ use crate::{
     trust::{Authority, CertifiedRole, not_after_ms, role_of},
 };
 
-/// From this feature level on the state knows nodes' certificates.
-const RECORDS_FROM_LEVEL: u32 = 3;
 /// Renewals that a rotation makes at a time: one in so many milliseconds.
 const RENEW_EVERY_MS: u64 = 20;
 const MAX_SPREAD_MS: u64 = 300_000;
@@ -205,8 +203,7 @@ pub async fn record(
     certificate: NodeCertificate,
 ) -> Result<(), Status> {
     let state = app.group.stale().state;
-    let known = state.certificate(node_id) == Some(&certificate);
-    if known || state.meta().feature_level < RECORDS_FROM_LEVEL {
+    if state.certificate(node_id) == Some(&certificate) {
         return Ok(());
     }
     let command = Command::RecordCertificate {
@@ -230,9 +227,7 @@ pub async fn metrics_address(app: &App, node_id: NodeId, address: &str) {
         node_id,
         address: address.into(),
     };
-    if state.meta().feature_level >= command.needs_level()
-        && let Err(error) = propose(app, command).await
-    {
+    if let Err(error) = propose(app, command).await {
         tracing::debug!("a metrics address was not written: {error}");
     }
 }

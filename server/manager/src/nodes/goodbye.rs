@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use krakend_domain::{ClusterState, Millis, NodeId};
+use krakend_domain::{ClusterState, Command, Millis, NodeId};
 use krakend_proto::node::{self as wire, manager_message::Message as Out};
 use tonic::Status;
 
@@ -18,8 +18,11 @@ pub(super) async fn leave(
     until_ms: Millis,
     for_good: bool,
 ) -> Result<(), Status> {
-    let state = app.group.stale().state;
-    let command = state.goodbye(node_id, until_ms, !for_good);
+    let command = Command::ReturnLease {
+        node_id,
+        until_ms,
+        hold_seat: !for_good,
+    };
     propose(app, command)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
@@ -54,7 +57,7 @@ fn admission(state: &ClusterState, node_id: NodeId) -> Admission {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, GatewayKind, NodeState};
+    use krakend_domain::{GatewayKind, NodeState};
     use uuid::Uuid;
 
     use super::*;
@@ -95,8 +98,11 @@ mod tests {
                 .count()
         };
         for _ in 0..2 {
-            let goodbye = group.state.goodbye(NODE, until_ms, true);
-            group.apply(goodbye);
+            group.apply(Command::ReturnLease {
+                node_id: NODE,
+                until_ms,
+                hold_seat: true,
+            });
             assert_eq!(admission(&group.state, NODE), farewell);
             assert_eq!(stops(&group), 1);
         }

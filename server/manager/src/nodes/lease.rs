@@ -86,9 +86,6 @@ impl Leases {
             node_id: self.node_id,
             until_ms: clock::decide_ms(&state).saturating_add(app.settings.lease_ms),
         };
-        if command.needs_level() > state.meta().feature_level {
-            return Ok(false);
-        }
         match propose(app, command).await {
             Ok(proposed) => {
                 if let Applied::Registered { lease_until_ms, .. } = proposed.applied {

@@ -74,7 +74,7 @@ pub async fn serve(app: App, listener: TcpListener) -> anyhow::Result<()> {
         .context("the node port failed")
 }
 
-/// A sign of life, and what a node may send.
+/// A sign of life. Nodes of the first release ask for the level.
 fn heartbeat(app: &App) -> wire::Heartbeat {
     wire::Heartbeat {
         ready: true,

@@ -1,7 +1,6 @@
 use krakend_domain::{ClusterState, NodeRegistration};
 
-/// Logs that a node comes from another address than the group knows. Groups from feature level 7 on have it as an event as
-/// well; below it this line is all.
+/// Logs that a node comes from another address than the group knows.
 pub(super) fn log(state: &ClusterState, asked: &NodeRegistration) {
     let Some(known) = state.node(asked.node_id) else {
         return;

@@ -40,12 +40,10 @@ pub async fn file_state(app: &App, node_id: NodeId, said: &wire::FileState) -> R
         (Some(known), Some(said)) => known.is_same(said),
         _ => false,
     };
-    let command = Command::ReportDrift { node_id, drift };
-    // A group that may not use it yet has no place for it.
-    if same || command.needs_level() > state.meta().feature_level {
+    if same {
         return Ok(());
     }
-    match propose(app, command).await {
+    match propose(app, Command::ReportDrift { node_id, drift }).await {
         Ok(_) | Err(ProposeError::Rejected { .. }) => Ok(()),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }

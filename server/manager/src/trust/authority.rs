@@ -24,7 +24,7 @@ const LATEST_MS: u64 = 4_733_510_400_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertifiedRole {
     Manager(Uuid),
-    /// With the fleet that its join token named.
+    /// With the fleet that its join token named: so the state need not remember nodes that were certified and never came.
     Node(Uuid, FleetName),
 }
 

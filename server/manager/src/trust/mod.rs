@@ -1,4 +1,10 @@
 //! Who may speak to whom: the group's secrets, and everything that derives from them.
+//!
+//! By HKDF, each with a label of its own: the certificate authority (which join tokens pin), the key that signs leases, gossip
+//! keys, the texts of tokens, the seals of browsers' sessions, and the key for licences where none is configured. So managers with
+//! a secret in common trust each other before there is any state, and nothing of it has to be sent.
+//!
+//! A rotation may stop anywhere: in each of its steps one secret in common is enough ([`Ring::certifier`]).
 
 mod authority;
 mod gossip;

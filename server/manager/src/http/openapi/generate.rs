@@ -1,0 +1,131 @@
+//! The description as a whole: what `common.json` has, the operations and the schemas.
+
+use serde_json::{Value, json};
+use utoipa::OpenApi;
+
+use super::{
+    super::{
+        audit, clock, configuration, cookie, difference, discovery, events, feature_level, fleets,
+        group, join_tokens, keyring, licensing, managers, measurements, metrics, nodes, openapi,
+        operations, restart, rollout, secret, snapshot, statistics, tokens,
+    },
+    rules, schemas,
+};
+
+/// Every handler, and what no handler names: the answer of all refusals.
+#[derive(OpenApi)]
+#[openapi(
+    components(schemas(krakend_api::Problem)),
+    paths(
+        audit::export,
+        audit::list,
+        audit::verify,
+        clock::confirm,
+        clock::reset,
+        clock::show,
+        configuration::check,
+        configuration::list,
+        configuration::publish,
+        configuration::show,
+        cookie::begin,
+        cookie::current,
+        cookie::end,
+        difference::against,
+        difference::between,
+        difference::export,
+        difference::rollback,
+        discovery::prometheus,
+        events::events,
+        feature_level::raise,
+        feature_level::show,
+        fleets::create,
+        fleets::list,
+        fleets::remove,
+        group::livez,
+        group::managers,
+        group::readyz,
+        group::status,
+        join_tokens::create,
+        join_tokens::list,
+        keyring::activate,
+        keyring::install,
+        keyring::remove,
+        keyring::show,
+        licensing::check,
+        licensing::install,
+        licensing::remove,
+        licensing::show,
+        managers::add,
+        managers::promote,
+        managers::remove,
+        managers::transfer,
+        measurements::show,
+        metrics::metrics,
+        nodes::list,
+        nodes::remove,
+        nodes::show,
+        openapi::document,
+        operations::document,
+        operations::drain,
+        operations::log,
+        operations::log_level,
+        operations::manager_log,
+        operations::node_log_level,
+        operations::set_log_level,
+        operations::set_node_log_level,
+        operations::undrain,
+        restart::restart,
+        rollout::show,
+        secret::rotate,
+        secret::show,
+        snapshot::save,
+        statistics::query,
+        tokens::create,
+        tokens::list,
+        tokens::revoke,
+    )
+)]
+struct Handlers;
+
+pub fn document() -> Value {
+    let mut document: Value = serde_json::from_str(include_str!("common.json")).expect("JSON");
+    let examples: Value = serde_json::from_str(include_str!("examples.json")).expect("JSON");
+    let mut told = serde_json::to_value(Handlers::openapi()).expect("JSON");
+    let mut schemas = told["components"]["schemas"].take();
+    schemas::complete(&mut schemas, &told["paths"]);
+    for (path, methods) in told["paths"].as_object_mut().expect("paths") {
+        for (method, operation) in methods.as_object_mut().expect("operations") {
+            rules::apply(path, method, operation, &document, &schemas);
+            let id = operation["operationId"].as_str().expect("an id").to_owned();
+            show(operation, &examples[id]);
+        }
+    }
+    let refusals = document["components"]["responses"].as_object_mut();
+    for (name, refusal) in refusals.expect("answers") {
+        if name != "NotModified" {
+            let problem = json!({ "schema": { "$ref": "#/components/schemas/Problem" } });
+            refusal["content"] = json!({ "application/problem+json": problem });
+        }
+    }
+    document["paths"] = told["paths"].take();
+    document["components"]["schemas"] = schemas;
+    schemas::tidy(&mut document);
+    document
+}
+
+/// Puts the examples where they belong: `body` is the request's, the others are the answer's by media type.
+fn show(operation: &mut Value, examples: &Value) {
+    for (of, example) in examples.as_object().into_iter().flatten() {
+        let content = match of.as_str() {
+            "body" => operation.pointer_mut("/requestBody/content/application~1json"),
+            of => {
+                let answers = operation["responses"].as_object_mut().expect("answers");
+                let mut done = answers.iter_mut().filter(|it| it.0.starts_with('2'));
+                let (_, answer) = done.next().expect("an answer");
+                answer["content"].get_mut(of)
+            }
+        };
+        let content = content.unwrap_or_else(|| panic!("nobody has the example {example}"));
+        content["example"] = example.clone();
+    }
+}

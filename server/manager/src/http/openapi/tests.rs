@@ -1,0 +1,189 @@
+use axum::http::{StatusCode, header};
+use serde_json::Value;
+
+use super::{
+    super::{routes, tests::Manager, with_documents},
+    DOCUMENT, generate,
+};
+
+fn document() -> Value {
+    generate::document()
+}
+
+/// Path, method and what is told of each operation.
+fn operations(document: &Value) -> Vec<(&str, &str, &Value)> {
+    let paths = document["paths"].as_object().expect("paths").iter();
+    let operations = paths.flat_map(|(path, methods)| {
+        let methods = methods.as_object().expect("methods").iter();
+        methods.map(|(method, operation)| (path.as_str(), method.as_str(), operation))
+    });
+    operations.collect()
+}
+
+#[test]
+fn the_description_is_what_the_code_says() {
+    let made = serde_json::to_string_pretty(&generate::document()).expect("JSON") + "\n";
+    // `cargo xtask openapi` says where it is wanted.
+    if let Some(file) = std::env::var_os("OPENAPI_FILE") {
+        return std::fs::write(&file, made).expect("written");
+    }
+    let same = made == DOCUMENT;
+    assert!(
+        same,
+        "openapi.json is not what the code says: run `cargo xtask openapi`"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_route_is_described_with_each_of_its_methods() {
+    let manager = Manager::start().await;
+    let document = document();
+    let described = operations(&document).into_iter();
+    let mut described: Vec<_> = described.map(|it| (it.0, it.1)).collect();
+    let all = routes().into_iter().chain(with_documents());
+    for (path, _) in all {
+        // No route takes it, and each says what it takes instead.
+        let answer = manager
+            .ask(&format!("PATCH {}", path.replace(['{', '}'], "")), None)
+            .await;
+        assert_eq!(answer.status(), StatusCode::METHOD_NOT_ALLOWED, "{path}");
+        let allowed = answer.headers()[header::ALLOW].to_str().expect("methods");
+        for method in allowed.to_lowercase().split(',').filter(|it| *it != "head") {
+            let before = described.len();
+            described.retain(|it| *it != (path, method));
+            assert_eq!(
+                described.len() + 1,
+                before,
+                "{method} {path}: its handler is not in openapi/generate.rs"
+            );
+        }
+    }
+    assert!(described.is_empty(), "no route has {described:?}");
+    manager.stop().await;
+}
+
+/// These change nothing in the group: a browser's login, questions with a body, and what is so already in a new group.
+const NO_WRITES: [&str; 9] = [
+    "delete_license",
+    "delete_session",
+    "diff_document",
+    "post_feature_level",
+    "post_fleets_fleet_check",
+    "post_keyring_key_use",
+    "post_license_verify",
+    "post_managers_manager_promote",
+    "post_session",
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_operation_that_changes_something_is_audited() {
+    let manager = Manager::start().await;
+    let document = document();
+    let told = || manager.app.group.stale().state.audit_from(0).count();
+    let (mut done, mut untold) = (Vec::new(), Vec::new());
+    for (path, method, operation) in operations(&document) {
+        let id = operation["operationId"].as_str().expect("an id");
+        if method == "get" || NO_WRITES.contains(&id) {
+            continue;
+        }
+        let fleet = if method == "put" { "shop" } else { "default" };
+        let path = path.replace("{fleet}", fleet).replace("{key}", "initial");
+        let path = path.replace("{manager}", &manager.app.settings.name);
+        let path = path.replace("{id}", "3f20a44d-3d93-4bc9-829b-b76b22055142");
+        let example = &operation["requestBody"]["content"]["application/json"]["example"];
+        let body = match example.is_null() {
+            true => String::new(),
+            false => example.to_string(),
+        };
+        let before = told();
+        let answer = manager.tell(&method.to_uppercase(), &path, body).await;
+        if answer.status().is_success() {
+            match told() > before {
+                true => done.push(id),
+                false => untold.push(id),
+            }
+        }
+    }
+    assert!(untold.is_empty(), "not in the audit trail: {untold:?}");
+    assert!(done.len() > 6, "only these were done: {done:?}");
+    manager.stop().await;
+}
+
+/// What is told of a parameter of an operation, there or where all find it.
+fn parameter<'d>(document: &'d Value, operation: &'d Value, name: &str) -> Option<&'d Value> {
+    let all = operation["parameters"].as_array()?.iter();
+    let mut all = all.map(|it| match it["$ref"].as_str() {
+        Some(to) => document.pointer(&to[1..]).expect("a parameter"),
+        None => it,
+    });
+    all.find(|it| it["name"] == name)
+}
+
+#[test]
+fn every_list_comes_in_pages_that_are_asked_for_alike() {
+    let document = document();
+    let mut found = 0;
+    for (path, method, operation) in operations(&document) {
+        let body = &operation["responses"]["200"]["content"]["application/json"];
+        let list = body["schema"]["$ref"].as_str();
+        // A group has few managers, and who asks for them wants all.
+        let list = list.filter(|it| it.ends_with("List") && path != "/v1/managers");
+        let Some(list) = list.filter(|_| method == "get") else {
+            continue;
+        };
+        let limit = parameter(&document, operation, "limit").expect(path);
+        let told = limit["description"].as_str().unwrap_or_default();
+        assert!(told.ends_with("more than 1000 counts as 1000."), "{path}");
+        let cursor = parameter(&document, operation, "cursor").expect(path);
+        let told = cursor["description"].as_str().unwrap_or_default();
+        assert!(told.contains("`next_cursor` of the page before"), "{path}");
+        let list = document.pointer(&list[1..]).expect("a schema");
+        let next = &list["properties"]["next_cursor"]["type"];
+        assert_eq!(*next, serde_json::json!(["string", "null"]), "{path}");
+        found += 1;
+    }
+    assert!(found > 6, "only {found} were found");
+}
+
+#[test]
+fn every_body_in_json_has_an_example() {
+    let document = document();
+    let mut found = 0;
+    for (path, method, operation) in operations(&document) {
+        let answers = operation["responses"].as_object().expect("answers");
+        let done = answers.iter().filter(|(status, _)| status.starts_with('2'));
+        let bodies = done.map(|(_, answer)| answer);
+        for body in bodies.chain([&operation["requestBody"]]) {
+            let json = &body["content"]["application/json"];
+            // The description itself is its own example.
+            if json.is_object() && path != "/v1/openapi.json" {
+                let id = &operation["operationId"];
+                assert!(
+                    json.get("example").is_some(),
+                    "{method} {path}: {id} is not in openapi/examples.json"
+                );
+                found += 1;
+            }
+        }
+    }
+    assert!(found > 50, "only {found} were found");
+}
+
+#[test]
+fn every_reference_leads_somewhere() {
+    fn walk(value: &Value, document: &Value) {
+        match value {
+            Value::Object(map) => {
+                if let Some(to) = map.get("$ref").and_then(Value::as_str) {
+                    let to = to.strip_prefix('#').expect("within the document");
+                    assert!(document.pointer(to).is_some(), "{to} is nowhere");
+                }
+                map.values().for_each(|value| walk(value, document));
+            }
+            Value::Array(items) => items.iter().for_each(|value| walk(value, document)),
+            _ => {}
+        }
+    }
+    let document = document();
+    walk(&document, &document);
+}

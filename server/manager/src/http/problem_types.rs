@@ -1,0 +1,64 @@
+//! Every type of problem that an answer may have.
+
+/// By status, with spaces between them. Stable: none is renamed.
+const TYPES: &[(u16, &str)] = &[
+    (
+        400,
+        "bad-consistency bad-cursor bad-event-id bad-fleet-name bad-gossip-key bad-id bad-idempotency-key \
+         bad-if-match bad-index bad-limits bad-log-level bad-max-uses bad-name bad-order bad-parent \
+         bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
+         bad-top bad-ttl bad-wait index-ahead malformed message-too-long no-such-fleet",
+    ),
+    (401, "bad-token unauthenticated"),
+    (403, "cross-site forbidden outside-scope"),
+    (
+        404,
+        "no-such-fleet no-such-gossip-key no-such-manager no-such-node no-such-token not-found",
+    ),
+    (405, "method-not-allowed"),
+    (
+        409,
+        "already-newest ambiguous-name catching-up clock-held clock-not-held feature-level fleet-in-use \
+         gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-newer-secret no-successor \
+         node-refuses node-silent not-restarted not-supported quorum-at-risk refused rejected removed-manager \
+         secret-not-held silent-manager stale-parent still-there token-text-gone too-many wiped-manager",
+    ),
+    (410, "events-gone version-pruned"),
+    (413, "document-too-large too-large"),
+    (415, "unsupported-media-type"),
+    (
+        422,
+        "idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
+         license-expired license-malformed license-not-yet-valid license-other-group license-signature malformed",
+    ),
+    (428, "precondition-required"),
+    (
+        429,
+        "token-concurrency token-rate too-many-guesses too-many-streams too-many-waiting",
+    ),
+    (500, "compression damaged-version unexpected"),
+    (
+        503,
+        "behind busy clock-off no-leader node-busy not-begun not-formed overloaded quarantined read-only stopping",
+    ),
+    (504, "indeterminate read-timeout"),
+    (507, "backup-not-written"),
+];
+
+fn all() -> impl Iterator<Item = (&'static str, u16)> {
+    let types = TYPES.iter();
+    types.flat_map(|(status, kinds)| kinds.split(' ').map(|kind| (kind, *status)))
+}
+
+/// Whether the API's description has it.
+pub fn is_listed(kind: &str, status: u16) -> bool {
+    all().any(|it| it == (kind, status))
+}
+
+/// Each with its statuses, by name.
+#[cfg(test)]
+pub fn by_name() -> std::collections::BTreeMap<&'static str, Vec<u16>> {
+    let mut types = std::collections::BTreeMap::<_, Vec<u16>>::new();
+    all().for_each(|(kind, status)| types.entry(kind).or_default().push(status));
+    types
+}
