@@ -10,6 +10,8 @@ mod golang;
 mod jepsen;
 mod krakend;
 mod nextest;
+mod openapi;
+mod package;
 mod run;
 mod setup;
 mod sim;
@@ -35,6 +37,8 @@ enum Task {
     Setup,
     /// Build the dashboard and the programs
     Build(build::BuildArgs),
+    /// Build for release, and make Debian packages and an archive of the programs in target/packages
+    Package(package::PackageArgs),
     /// Build the dashboard into web/dist
     Web(web::WebArgs),
     /// Build everything, start managers, nodes and traffic, and say what to try; with --once go through the scenario
@@ -45,6 +49,8 @@ enum Task {
     Sim(sim::SimArgs),
     /// Build for release and measure against peers: `bench group` for three managers against three etcd members
     Bench(bench::BenchArgs),
+    /// Write the API's description, openapi.json, as the code has it
+    Openapi,
     /// Run every test, the formatter's and the linter's included
     Test,
     /// Format all code
@@ -57,11 +63,13 @@ fn main() -> Result<()> {
     match Cli::parse().command {
         Task::Setup => setup::run(),
         Task::Build(args) => build::run(&args),
+        Task::Package(args) => package::run(&args),
         Task::Web(args) => web::run(&args),
         Task::Demo(args) => demo::run(&args),
         Task::Jepsen(args) => jepsen::run(&args),
         Task::Sim(args) => sim::run(&args),
         Task::Bench(args) => bench::run(&args),
+        Task::Openapi => openapi::run(),
         Task::Test => test::run(),
         Task::Fmt => run::cargo(&["fmt", "--all"]),
         Task::Lint => test::lint(),

@@ -20,7 +20,7 @@ struct Need {
     required: bool,
 }
 
-const NEEDS: [Need; 8] = [
+const NEEDS: [Need; 9] = [
     Need {
         what: "a compiler for WebAssembly",
         packages: &["rustc-web", "cargo-web", "rust-web-src"],
@@ -61,6 +61,12 @@ const NEEDS: [Need; 8] = [
         what: "iptables, for tests of lost packets",
         packages: &["iptables"],
         there: has_iptables,
+        required: false,
+    },
+    Need {
+        what: "debootstrap, for the test of the Debian packages",
+        packages: &["debootstrap"],
+        there: || Path::new("/usr/sbin/debootstrap").exists(),
         required: false,
     },
     Need {

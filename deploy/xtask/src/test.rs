@@ -1,12 +1,13 @@
 //! `cargo xtask test`: one gate that only reads, from the format to the scenario.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 
 use crate::web::WebArgs;
-use crate::{build, debian::PROMETHEUS, krakend, nextest, run, setup, web};
+use crate::{debian::PROMETHEUS, krakend, nextest, run, setup, web};
 
 /// Runs everything; stops at the first stage that fails.
 ///
@@ -39,12 +40,11 @@ pub fn lint() -> Result<()> {
 }
 
 fn stages(skips: &Path) -> Result<()> {
-    let stages: [(&str, &dyn Fn() -> Result<()>); 6] = [
+    let stages: [(&str, &dyn Fn() -> Result<()>); 5] = [
         ("what is needed", &|| setup::ensure(run::is_ci())),
         ("format", &|| run::cargo(&["fmt", "--all", "--check"])),
         ("dashboard", &|| web::run(&WebArgs::default())),
-        ("linter", &lint),
-        ("programs", &build::programs),
+        ("programs and tests, with the linter", &build),
         ("tests", &|| tests(skips)),
     ];
     for (index, (name, stage)) in stages.iter().enumerate() {
@@ -61,10 +61,26 @@ fn stages(skips: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Everything at once: another choice of packages would build dependencies again with other features.
+fn build() -> Result<()> {
+    let mut cargo = run::cargo_command();
+    cargo.args(["build", "--locked", "--workspace", "--all-targets"]);
+    run::run(linted(&mut cargo))
+}
+
+/// Has our crates compiled by the linter's own compiler, and warnings end the build. `cargo clippy` before it would look at all
+/// dependencies once more, for minutes. Its programs are less optimised than rustc's, so nobody is given them.
+fn linted(cargo: &mut Command) -> &mut Command {
+    cargo
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+        // As `cargo clippy -- -D warnings` hands it over.
+        .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__")
+}
+
 fn tests(skips: &Path) -> Result<()> {
     let places = 2 * std::thread::available_parallelism().map_or(2, usize::from);
     let mut tests = run::in_repository(nextest::ensure()?);
-    tests
+    linted(&mut tests)
         .args(["nextest", "run", "--locked", "--workspace"])
         .args(["--test-threads", &places.to_string()])
         .env("XTASK_SKIPS", skips)

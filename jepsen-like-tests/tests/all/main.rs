@@ -58,6 +58,7 @@ mod mixed_versions;
 mod moving_in;
 mod operations;
 mod operations_versions;
+mod packages;
 mod prometheus;
 mod reads_and_writes;
 mod recover_crash;

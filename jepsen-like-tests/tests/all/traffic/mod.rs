@@ -92,7 +92,7 @@ pub async fn charts_as_tables_and_between_times(page: &Page<'_>, dir: &Path) -> 
     page.click("chart-table").await?;
     page.holds(
         "the table has the head and a row with figures",
-        "const t = document.querySelector('.chart-table'); return !!t && [...t.querySelectorAll('thead th')].map(h => h.innerText).join() === 'From,all,4xx,5xx' && [...t.querySelectorAll('tbody td')].some(c => Number(c.innerText) > 0)",
+        "const t = document.querySelector('.chart-table'); return !!t && [...t.querySelectorAll('thead th')].map(h => h.innerText).join() === 'Time,all,4xx,5xx' && [...t.querySelectorAll('tbody td')].some(c => Number(c.innerText) > 0)",
     )
     .await?;
     page.snap(&dir.join("traffic-table-light.png"), (1440, 900), "light")
@@ -109,7 +109,7 @@ pub async fn charts_as_tables_and_between_times(page: &Page<'_>, dir: &Path) -> 
     page.click("apply-range").await?;
     page.holds(
         "the wrong order is told",
-        "return /after the first/.test(document.querySelector('dialog[open] [role=alert]')?.innerText ?? '')",
+        "return /at least 1 minute/.test(document.querySelector('dialog[open] [role=alert]')?.innerText ?? '')",
     )
     .await?;
     let fill = "const two = n => String(n).padStart(2, '0'); const f = d => `${d.getFullYear()}-${two(d.getMonth() + 1)}-${two(d.getDate())}T${two(d.getHours())}:${two(d.getMinutes())}`; const set = (id, v) => { const e = document.querySelector(`[data-testid=\"${id}\"]`); e.value = v; e.dispatchEvent(new Event('input', {bubbles: true})); }; const now = Date.now(); set('from', f(new Date(now - 600000))); set('to', f(new Date(now + 60000))); return true";
@@ -161,11 +161,11 @@ pub async fn bytes_are_seen(page: &Page<'_>, dir: &Path) -> Result<()> {
 
 /// The managers of a test have no yesterday: its question is answered with the minutes that have just been.
 const YESTERDAY: &str = "const real = window.fetch; window.fetch = (path, init) => {
-        const url = new URL(path, location.href); const from = url.searchParams.get('from');
+        const url = new URL(path.url ?? path, location.href); const from = url.searchParams.get('from');
         if (url.pathname !== '/v1/statistics' || !from) return real(path, init);
         if (Math.abs(Date.now() - 864e5 - Date.parse(from)) > 9e4) throw new Error('not yesterday: ' + from);
         for (const [key, ago] of [['from', 18e4], ['to', 6e4]]) url.searchParams.set(key, new Date(Date.now() - ago).toISOString());
-        return real(url.href, init);
+        return real(path.url ? new Request(url.href, path) : url.href, init);
     }";
 
 /// Beside the rate stands how it compares, as soon as there is something to compare it with.
@@ -182,7 +182,7 @@ pub async fn this_moment_is_compared_with_yesterday(page: &Page<'_>) -> Result<(
     page.open("/", "Overview").await?;
     page.holds(
         "the change is told, with its time",
-        &format!("{beside} return /^[+\u{2212}][0-9.,]+ % on yesterday, [0-9]{{2}}:[0-9]{{2}}$/.test(text)"),
+        &format!("{beside} return /^[+\u{2212}][0-9.,]+ % vs yesterday, [0-9]{{2}}:[0-9]{{2}}$/.test(text)"),
     )
     .await?;
     page.browser.not_before_pages(key).await

@@ -1,0 +1,120 @@
+//! `cargo xtask package`: Debian packages of both programs, and an archive of the same files for other systems.
+
+mod debian;
+mod files;
+mod libraries;
+mod manual;
+mod release;
+
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use sha2::{Digest, Sha256};
+
+use crate::{build, run};
+use files::Tree;
+use release::Release;
+
+/// What is packaged, and its settings file in `/etc/krakend`.
+const PROGRAMS: [(&str, &str); 2] = [
+    ("krakend-cluster-manager", "cluster-manager.yml"),
+    ("krakend-node", "service.yml"),
+];
+
+/// What `cargo xtask package` was asked for.
+#[derive(Clone, Debug, clap::Args)]
+pub struct PackageArgs {
+    /// Package the programs that are in this directory, for instance target/debug, and build none
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// Directory to write into [default: target/packages]
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    /// Version of the packages
+    #[arg(long, default_value = concat!(env!("CARGO_PKG_VERSION"), "-1"))]
+    version: String,
+}
+
+/// Builds for release, tries what was built, and packages it.
+///
+/// # Errors
+/// The build fails, the programs fail the scenario, or a tool is missing.
+pub fn run(args: &PackageArgs) -> Result<()> {
+    let release = Release::read(&args.version)?;
+    let programs = match &args.programs {
+        Some(dir) => dir.clone(),
+        None => {
+            let mut build = Command::new(std::env::current_exe()?);
+            run::run(build.args(["build", "--release"]))?;
+            build::optimised_dir()?
+        }
+    };
+    let output = match &args.output {
+        Some(dir) => dir.clone(),
+        None => run::root().join("target/packages"),
+    };
+    std::fs::create_dir_all(&output).with_context(|| format!("make {}", output.display()))?;
+    let work = output.join(format!("unfinished-{}", std::process::id()));
+    let made = make(&release, &programs, &work);
+    let moved = made.and_then(|names| {
+        for name in &names {
+            std::fs::rename(work.join(name), output.join(name))
+                .with_context(|| format!("move {name} to {}", output.display()))?;
+        }
+        Ok(names)
+    });
+    // The first error counts.
+    let _ = std::fs::remove_dir_all(&work);
+    for name in moved? {
+        println!("{}", output.join(name).display());
+    }
+    Ok(())
+}
+
+/// Writes everything into `work` and returns the names of what is to stay.
+fn make(release: &Release, programs: &Path, work: &Path) -> Result<Vec<String>> {
+    let archive = format!(
+        "krakend-cluster-manager-{}-{}",
+        release.version, release.architecture
+    );
+    let together = Tree::new(work.join(&archive))?;
+    let mut names = Vec::new();
+    for (program, settings) in PROGRAMS {
+        let tree = Tree::new(work.join(program))?;
+        files::fill(&tree, release, &programs.join(program), settings)?;
+        names.push(debian::build(&tree, release, program, settings, work)?);
+        // Settings are left out: unpacking the archive a second time must not replace them. They are among the examples.
+        let mut copy = Command::new("cp");
+        run::run(copy.arg("-a").arg(tree.path("usr")).arg(together.path("")))?;
+    }
+    // Debian's packages refer to the text that every Debian has.
+    let license = format!("usr/share/doc/{}/LICENSE", PROGRAMS[0].0);
+    together.put(&license, files::shipped("LICENSE")?)?;
+    let packed = format!("{archive}.tar.xz");
+    let mut tar = Command::new("tar");
+    tar.current_dir(work)
+        .args(["--create", "--xz", "--sort=name", "--owner=0", "--group=0"])
+        .args(["--numeric-owner", &format!("--mtime=@{}", release.time)])
+        .args(["--file", &packed, &archive])
+        .env("XZ_DEFAULTS", "-T0");
+    run::run(&mut tar)?;
+    names.push(packed);
+    std::fs::write(work.join("SHA256SUMS"), sums(work, &names)?)?;
+    names.push("SHA256SUMS".to_owned());
+    Ok(names)
+}
+
+/// As `sha256sum --check` reads them.
+fn sums(dir: &Path, names: &[String]) -> Result<String> {
+    let mut lines = String::new();
+    for name in names {
+        let content = std::fs::read(dir.join(name)).with_context(|| format!("read {name}"))?;
+        for byte in Sha256::digest(&content) {
+            write!(lines, "{byte:02x}")?;
+        }
+        writeln!(lines, "  {name}")?;
+    }
+    Ok(lines)
+}

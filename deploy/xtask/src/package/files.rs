@@ -1,0 +1,194 @@
+//! The files of a package where they will be on the machine.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use super::manual;
+use super::release::{Release, said_by};
+use crate::run;
+
+/// A directory that stands for the root of a machine.
+pub struct Tree {
+    root: PathBuf,
+}
+
+impl Tree {
+    /// # Errors
+    /// The directory cannot be made.
+    pub fn new(root: PathBuf) -> Result<Self> {
+        std::fs::create_dir_all(&root).with_context(|| format!("make {}", root.display()))?;
+        Ok(Self { root })
+    }
+
+    pub fn path(&self, path: &str) -> PathBuf {
+        self.root.join(path)
+    }
+
+    /// Writes a file, and the directories that it needs.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn put(&self, path: &str, content: impl AsRef<[u8]>) -> Result<()> {
+        let file = self.directory_of(path)?;
+        std::fs::write(&file, content).with_context(|| format!("write {}", file.display()))?;
+        mode(&file, 0o644)
+    }
+
+    /// Compresses a file, or all below a directory, as Debian has manual pages and changelogs.
+    ///
+    /// # Errors
+    /// There is no gzip.
+    pub fn pack(&self, path: &str) -> Result<()> {
+        let mut gzip = Command::new("gzip");
+        gzip.args(["--best", "--no-name", "--recursive"]);
+        run::run(gzip.arg(self.path(path)))
+    }
+
+    /// Writes something to be run.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn put_script(&self, path: &str, content: &str) -> Result<()> {
+        self.put(path, content)?;
+        mode(&self.path(path), 0o755)
+    }
+
+    /// Where `path` is, with its directory made.
+    fn directory_of(&self, path: &str) -> Result<PathBuf> {
+        let file = self.path(path);
+        let mut made = self.root.clone();
+        for part in Path::new(path).parent().into_iter().flat_map(Path::iter) {
+            made.push(part);
+            if !made.is_dir() {
+                std::fs::create_dir(&made).with_context(|| format!("make {}", made.display()))?;
+                // Whatever the umask is.
+                mode(&made, 0o755)?;
+            }
+        }
+        Ok(file)
+    }
+}
+
+fn mode(path: &Path, mode: u32) -> Result<()> {
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
+        .with_context(|| format!("set the mode of {}", path.display()))
+}
+
+/// A file of the repository.
+///
+/// # Errors
+/// It cannot be read.
+pub fn shipped(path: &str) -> Result<String> {
+    let path = run::root().join(path);
+    std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
+}
+
+/// Everything that one program consists of.
+///
+/// # Errors
+/// A file is missing, or the program does not run here.
+pub fn fill(tree: &Tree, release: &Release, built: &Path, settings: &str) -> Result<()> {
+    let name = built.file_name().unwrap_or_default().to_string_lossy();
+    let program = tree.directory_of(&format!("usr/bin/{name}"))?;
+    let mut strip = Command::new("strip");
+    strip
+        .args(["--strip-unneeded", "--remove-section=.comment"])
+        .arg("--remove-section=.note");
+    run::run(strip.arg("-o").arg(&program).arg(built))
+        .context("programs are packaged without symbols (package binutils)")?;
+    mode(&program, 0o755)?;
+    tree.put(
+        &format!("usr/lib/systemd/system/{name}.service"),
+        shipped(&format!("deploy/systemd/{name}.service"))?,
+    )?;
+
+    let doc = format!("usr/share/doc/{name}");
+    let example = match settings {
+        "service.yml" => shipped("deploy/service.yml")?,
+        other => shipped(&format!("deploy/packages/{other}"))?,
+    };
+    tree.put(&format!("{doc}/examples/{settings}"), &example)?;
+    tree.put(&format!("etc/krakend/{settings}"), nothing_set(&example))?;
+    tree.put(
+        &format!("{doc}/copyright"),
+        shipped("deploy/packages/copyright")?,
+    )?;
+    let Release {
+        version,
+        maintainer,
+        date,
+        ..
+    } = release;
+    let changes = format!(
+        "{name} ({version}) stable; urgency=medium\n\n  * Built from the sources of this version.\n\n -- {maintainer}  {date}\n"
+    );
+    let changelog = format!("{doc}/changelog.Debian");
+    tree.put(&changelog, changes)?;
+    tree.pack(&changelog)?;
+
+    let (pages, completions) = match &*name {
+        "krakend-node" => manual::from_help(&program, &name)?,
+        _ => (written_pages(&program, tree)?, own_completions(&program)?),
+    };
+    for (page, text) in pages {
+        tree.put(&format!("usr/share/man/man1/{page}"), text)?;
+    }
+    tree.pack("usr/share/man")?;
+    for (shell, script) in completions {
+        let path = match shell {
+            "zsh" => format!("zsh/vendor-completions/_{name}"),
+            "fish" => format!("fish/vendor_completions.d/{name}.fish"),
+            _ => format!("bash-completion/completions/{name}"),
+        };
+        tree.put(&format!("usr/share/{path}"), script)?;
+    }
+    Ok(())
+}
+
+/// An example as a settings file that changes nothing yet.
+fn nothing_set(example: &str) -> String {
+    let lines = example.lines().map(|line| match line.is_empty() {
+        false if !line.starts_with('#') => format!("#{line}\n"),
+        _ => format!("{line}\n"),
+    });
+    lines.collect()
+}
+
+/// Names and texts.
+pub type Texts<N> = Vec<(N, String)>;
+
+/// What the program writes as its manual.
+fn written_pages(program: &Path, tree: &Tree) -> Result<Texts<String>> {
+    let dir = tree.root.with_extension("man");
+    said_by(Command::new(program).arg("man").arg(&dir))?;
+    let mut pages = Vec::new();
+    for entry in std::fs::read_dir(&dir)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        pages.push((name.into_owned(), std::fs::read_to_string(&path)?));
+    }
+    ensure!(!pages.is_empty(), "{} has no manual", program.display());
+    Ok(pages)
+}
+
+fn own_completions(program: &Path) -> Result<Texts<&'static str>> {
+    let script = |shell| {
+        let said = said_by(Command::new(program).args(["completion", shell]))?;
+        Ok((shell, said + "\n"))
+    };
+    ["bash", "zsh", "fish"].into_iter().map(script).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_installed_settings_file_sets_nothing_and_keeps_its_explanations() {
+        let example = "# About a.\na: 1\n\n#b: 2\n";
+        assert_eq!(nothing_set(example), "# About a.\n#a: 1\n\n#b: 2\n");
+    }
+}

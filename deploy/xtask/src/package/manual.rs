@@ -1,0 +1,119 @@
+//! Manual page and completion of a program that writes neither itself: from its help.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::files::Texts;
+use super::release::said_by;
+
+/// One page, with all commands in it, and a completion for bash.
+///
+/// # Errors
+/// The program does not print its help.
+pub fn from_help(program: &Path, name: &str) -> Result<(Texts<String>, Texts<&'static str>)> {
+    // A page on a terminal of 80 columns has two margins.
+    let help = |command: &[&str]| {
+        let mut ask = Command::new(program);
+        said_by(ask.args(command).arg("--help").env("COLUMNS", "72"))
+    };
+    let own = help(&[])?;
+    let mut texts = vec![("DESCRIPTION".to_owned(), own.clone())];
+    let commands = commands(&own);
+    for command in &commands {
+        texts.push((
+            format!("{name} {command}").to_uppercase(),
+            help(&[command])?,
+        ));
+    }
+    let words = words(&texts, &commands);
+    let script = format!("complete -o bashdefault -o default -W '{words}' {name}\n");
+    let page = page(name, &texts)?;
+    Ok((vec![(format!("{name}.1"), page)], vec![("bash", script)]))
+}
+
+fn page(name: &str, texts: &[(String, String)]) -> Result<String> {
+    let about = texts.first().and_then(|(_, text)| text.lines().next());
+    let about = about.context("the help says what the program is")?;
+    let about = about.split_once(": ").map_or(about, |(_, rest)| rest);
+    let mut page = format!(
+        ".TH {name} 1\n.SH NAME\n{name} \\- {}\n",
+        escaped(about.trim_end_matches('.'))
+    );
+    for (title, text) in texts {
+        page += &format!(".SH \"{}\"\n.nf\n", escaped(title));
+        for line in text.lines() {
+            page += &escaped(line.trim_end());
+            page += "\n";
+        }
+        page += ".fi\n";
+    }
+    Ok(page)
+}
+
+/// So that troff prints it as it is.
+fn escaped(line: &str) -> String {
+    let line = line.replace('\\', "\\e").replace('-', "\\-");
+    match line.starts_with(['.', '\'']) {
+        true => format!("\\&{line}"),
+        false => line,
+    }
+}
+
+/// Those that the help lists, but `help`.
+fn commands(help: &str) -> Vec<&str> {
+    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    listed
+        .take_while(|line| !line.is_empty())
+        // What a command does goes on further right.
+        .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
+        .filter_map(|line| line.split_whitespace().next())
+        .filter(|word| *word != "help")
+        .collect()
+}
+
+/// Commands and flags.
+fn words(texts: &[(String, String)], commands: &[&str]) -> String {
+    let lines = texts.iter().flat_map(|(_, text)| text.lines());
+    let flags = lines.flat_map(|line| line.split([' ', ',', '=']));
+    let is_flag = |word: &&str| {
+        let name = word.strip_prefix("--").unwrap_or_default();
+        !name.is_empty() && name.chars().all(|it| it.is_ascii_lowercase() || it == '-')
+    };
+    let mut flags: Vec<&str> = flags.filter(is_flag).collect();
+    flags.sort_unstable();
+    flags.dedup();
+    [commands, &flags].concat().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HELP: &str = "\
+A gateway: serves.
+
+Commands:
+  run   Run, with a long
+        explanation
+  help  Print this
+
+Options:
+      --log-level <LEVEL>  How much
+  -h, --help               .Print help";
+
+    #[test]
+    fn commands_and_flags_are_found_in_the_help_and_the_page_shows_it_as_it_is() {
+        let commands = commands(HELP);
+        assert_eq!(commands, ["run"]);
+        let texts = [("DESCRIPTION".to_owned(), HELP.to_owned())];
+        assert_eq!(words(&texts, &commands), "run --help --log-level");
+        let page = page("gate", &texts).expect("a page");
+        assert!(page.contains(".SH NAME\ngate \\- serves\n"), "{page}");
+        assert!(
+            page.contains("\n      \\-\\-log\\-level <LEVEL>  How"),
+            "{page}"
+        );
+    }
+}
