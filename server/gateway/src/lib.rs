@@ -13,7 +13,6 @@ mod engine;
 mod http1;
 mod json;
 mod layers;
-pub mod secrets;
 mod server;
 mod statistics;
 mod tls;

@@ -4,21 +4,22 @@
 use std::{
     fs,
     path::Path,
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::{Context, ensure};
 use krakend_api as api;
 use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis};
-use krakend_raft::{BackupMeta, Frozen};
+use krakend_raft::{BackupMeta, Frozen, GroupHandle};
 use krakend_storage::BackupFile;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
-    app::App,
     clock,
-    control::propose,
-    room::{Careful, Room},
-    settings::BackupSettings,
+    headroom::{Careful, Headroom},
+    propose::propose,
+    settings::{BackupSettings, Settings},
 };
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -40,23 +41,27 @@ pub fn file_name(meta: &BackupMeta) -> String {
 }
 
 /// Writes backups whenever this manager leads and one is due.
-pub async fn run(app: App) -> anyhow::Result<()> {
-    let Some(settings) = app.settings.backups.clone() else {
-        app.stop.cancelled().await;
+pub async fn run(
+    manager: Arc<Settings>,
+    group: GroupHandle,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let Some(settings) = manager.backups.clone() else {
+        stop.cancelled().await;
         return Ok(());
     };
     loop {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
-            () = app.stop.cancelled() => return Ok(()),
+            () = stop.cancelled() => return Ok(()),
         }
-        if !app.group.leadership().borrow().is_me {
+        if !group.leadership().borrow().is_me {
             continue;
         }
-        let state = app.group.stale().state;
+        let state = group.stale().state;
         let now_ms = clock::now_ms().max(state.meta().time_ms);
         if state.meta().group_id.is_some() && is_due(state.backup(), &settings, now_ms) {
-            back_up(&app, &settings).await;
+            back_up(&group, &manager, &settings).await;
         }
     }
 }
@@ -70,9 +75,9 @@ fn is_due(status: &BackupStatus, settings: &BackupSettings, now_ms: Millis) -> b
     }
 }
 
-async fn back_up(app: &App, settings: &BackupSettings) {
-    let manager_id = app.group.identity().manager_id;
-    let report = match write(app, settings).await {
+async fn back_up(group: &GroupHandle, manager: &Settings, settings: &BackupSettings) {
+    let manager_id = group.identity().manager_id;
+    let report = match write(group, manager, settings).await {
         Ok((meta, bytes)) => {
             let file = file_name(&meta);
             tracing::info!(
@@ -95,25 +100,29 @@ async fn back_up(app: &App, settings: &BackupSettings) {
             BackupReport::Failed { manager_id, reason }
         }
     };
-    if let Err(error) = propose(app, Command::ReportBackup(report)).await {
+    if let Err(error) = propose(group, Command::ReportBackup(report)).await {
         tracing::warn!("what came of the backup is not in the state: {error}");
     }
 }
 
-async fn write(app: &App, settings: &BackupSettings) -> anyhow::Result<(BackupMeta, u64)> {
+async fn write(
+    group: &GroupHandle,
+    manager: &Settings,
+    settings: &BackupSettings,
+) -> anyhow::Result<(BackupMeta, u64)> {
     // A leader that was deposed unnoticed must not write what is old.
-    app.group
+    group
         .linearizable(Instant::now() + READ_WITHIN)
         .await
         .context("reading the state")?;
-    let frozen = app.group.frozen();
+    let frozen = group.frozen();
     let (dir, keep) = (settings.dir.clone(), settings.keep);
-    let data_dir = app.settings.data_dir.clone();
-    let reserve_bytes = app.settings.disk_reserve_bytes;
+    let data_dir = manager.data_dir.clone();
+    let reserve_bytes = manager.disk_reserve_bytes;
     let writing = move || {
         // A directory that is not there is told in better words below.
         let room = match dir.is_dir() {
-            true => Room::beside(&data_dir, &dir, reserve_bytes)?,
+            true => Headroom::beside(&data_dir, &dir, reserve_bytes)?,
             false => None,
         };
         write_file((&dir, room), &frozen, keep)
@@ -122,7 +131,7 @@ async fn write(app: &App, settings: &BackupSettings) -> anyhow::Result<(BackupMe
 }
 
 fn write_file(
-    (dir, room): (&Path, Option<Room>),
+    (dir, room): (&Path, Option<Headroom>),
     frozen: &Frozen,
     keep: usize,
 ) -> anyhow::Result<(BackupMeta, u64)> {
@@ -200,10 +209,10 @@ pub fn last(state: &ClusterState) -> Option<api::LastBackup> {
 }
 
 /// Backups that fail or do not come, as this manager's settings expect them.
-pub fn alarm(app: &App, state: &ClusterState) -> Option<api::Alarm> {
+pub fn alarm(manager: &Settings, state: &ClusterState) -> Option<api::Alarm> {
     alarm_at(
         state.backup(),
-        app.settings.backups.as_ref(),
+        manager.backups.as_ref(),
         clock::now_ms().max(state.meta().time_ms),
     )
 }

@@ -5,9 +5,11 @@ use std::sync::{Mutex, PoisonError};
 
 use krakend_api as api;
 use krakend_domain::{ClusterState, NodeId};
+use krakend_gossip::Gossip;
 use krakend_proto::node::Acknowledgement;
+use krakend_raft::GroupHandle;
 
-use crate::{app::App, clock};
+use crate::clock;
 
 fn advice(newer: u64) -> String {
     format!(
@@ -32,14 +34,19 @@ impl NewestObeyed {
 }
 
 /// Says so when a node has carried out an order that is newer than every order of this group.
-pub fn compare(app: &App, node_id: NodeId, applied: Option<&Acknowledgement>) {
+pub fn compare(
+    group: &GroupHandle,
+    newest_obeyed: &NewestObeyed,
+    node_id: NodeId,
+    applied: Option<&Acknowledgement>,
+) {
     let Some(applied) = applied else { return };
-    let state = app.group.stale().state;
+    let state = group.stale().state;
     let (ours, theirs) = (
         (state.meta().epoch, state.meta().generation),
         (applied.epoch, applied.generation),
     );
-    app.newest_obeyed.note(theirs);
+    newest_obeyed.note(theirs);
     if theirs > ours {
         tracing::warn!(
             "{} has obeyed epoch {}, generation {}, but this group is at epoch {}, generation {}, so it ignores this group's orders: {}",
@@ -54,12 +61,17 @@ pub fn compare(app: &App, node_id: NodeId, applied: Option<&Acknowledgement>) {
 }
 
 /// An alarm while gossip or a node speaks of newer orders than this group has given.
-pub fn alarm(app: &App, state: &ClusterState) -> Option<api::Alarm> {
-    let heard = app.gossip.hint().borrow().generation;
-    let heard = heard.max(app.newest_obeyed.get());
+pub fn alarm(
+    group: &GroupHandle,
+    gossip: &Gossip,
+    newest_obeyed: &NewestObeyed,
+    state: &ClusterState,
+) -> Option<api::Alarm> {
+    let heard = gossip.hint().borrow().generation;
+    let heard = heard.max(newest_obeyed.get());
     let ours = (state.meta().epoch, state.meta().generation);
     // A follower may be some entries behind what its leader has told.
-    let leads = app.group.leadership().borrow().is_me;
+    let leads = group.leadership().borrow().is_me;
     let behind = heard.0 > ours.0 || (leads && heard > ours);
     (behind && state.meta().group_id.is_some()).then(|| api::Alarm {
         kind: "epoch-behind".into(),

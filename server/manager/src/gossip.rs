@@ -2,16 +2,17 @@
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
     time::Duration,
 };
 
 use krakend_gossip::{Config, Gossip, LocateError, Locator, Role};
 use krakend_raft::GroupHandle;
 use tokio::net::UdpSocket;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     advertise::{resolve, resolve_all},
-    app::App,
     settings::Settings,
     trust::{self, Trust},
 };
@@ -65,28 +66,34 @@ fn loopback(listen: SocketAddr) -> SocketAddr {
 }
 
 /// Tells the others when this machine's address has changed, until the manager stops.
-pub(crate) async fn keep_address(app: App) -> anyhow::Result<()> {
+pub(crate) async fn keep_address(
+    settings: Arc<Settings>,
+    group: GroupHandle,
+    gossip: Gossip,
+    locator: Locator,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
     let renew = async {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
-            let others = others(&app.settings, &app.group);
-            match is_lost(&app).await {
-                true => app.locator.without_name().renew(&app.gossip, others).await,
-                false => app.locator.renew(&app.gossip, others).await,
+            let others = others(&settings, &group);
+            match is_lost(&settings, &gossip).await {
+                true => locator.without_name().renew(&gossip, others).await,
+                false => locator.renew(&gossip, others).await,
             }
         }
     };
     tokio::select! {
         () = renew => {}
-        () = app.stop.cancelled() => {}
+        () = stop.cancelled() => {}
     }
     Ok(())
 }
 
 /// Others are told loopback, and the name that would lead them here is not resolved.
-async fn is_lost(app: &App) -> bool {
-    let name = app.settings.advertised(&app.settings.listen_nodes);
-    app.gossip.identity().addr.ip().is_loopback() && resolve(&name).await.is_err()
+async fn is_lost(settings: &Settings, gossip: &Gossip) -> bool {
+    let name = settings.advertised(&settings.listen_nodes);
+    gossip.identity().addr.ip().is_loopback() && resolve(&name).await.is_err()
 }
 
 /// Where other managers may be.

@@ -15,7 +15,7 @@ use krakend_storage::write_atomic;
 use tonic::Code;
 use zeroize::Zeroizing;
 
-use crate::{app::WrongSettings, settings::Settings, trust::GroupSecret};
+use crate::{exit::WrongSettings, settings::Settings, trust::GroupSecret};
 
 /// Where the others' addresses are kept until this manager is a member.
 const PEERS_FILE: &str = "join-peers";

@@ -5,7 +5,7 @@ mod judge;
 
 use std::{
     path::PathBuf,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -14,15 +14,17 @@ use krakend_domain::{
     ClusterState, Command, Digest, LicenseRecord, LicenseState, LicenseStatus, ManagerId, SecretId,
     Topic,
 };
-use krakend_raft::{CHANGE_WITHIN, StateView};
+use krakend_raft::{CHANGE_WITHIN, GroupHandle, StateView};
 use sha2::Digest as _;
+use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
 use crate::{
-    app::App,
     clock::{self, rfc3339},
-    control::propose,
     license::{self, Groups, KeyError, LicenseError, LicenseKey},
+    propose::propose,
+    trust::Trust,
+    watch::Watch,
 };
 
 pub use judge::{Refusal, answer, judge};
@@ -33,9 +35,18 @@ const DAILY: Duration = Duration::from_secs(86_400);
 const AGAIN: Duration = Duration::from_secs(10);
 const DAILY_MS: u64 = 86_400_000;
 
+/// What checks licences on this manager.
+pub struct Licensing {
+    /// This manager's.
+    pub name: String,
+    pub group: GroupHandle,
+    pub trust: Arc<Trust>,
+    pub verifier: Verifier,
+}
+
 /// This manager's keys for licences and what it found with them.
 #[derive(Default)]
-pub struct Licensing {
+pub struct Verifier {
     /// `None`: the keys derive from the group secrets.
     file: Option<KeyFile>,
     found: Mutex<Option<Found>>,
@@ -56,7 +67,7 @@ struct Found {
     signed_with: Option<String>,
 }
 
-impl Licensing {
+impl Verifier {
     /// Reads the key file, which must be right at the start.
     pub fn open(path: Option<PathBuf>) -> Result<Self, KeyError> {
         let read = |path: PathBuf| -> Result<KeyFile, KeyError> {
@@ -87,9 +98,9 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 /// What this manager verifies licences with: the configured keys, read anew, or one for each group secret that it holds,
 /// so that a licence which was issued before a rotation can be installed after it.
-pub fn keys(app: &App) -> Vec<LicenseKey> {
-    let Some(file) = &app.licensing.file else {
-        let ring = app.trust.ring();
+pub fn keys(licensing: &Licensing) -> Vec<LicenseKey> {
+    let Some(file) = &licensing.verifier.file else {
+        let ring = licensing.trust.ring();
         let of_group = ring.all().map(|held| LicenseKey::of_group(&held.secret));
         return of_group.collect();
     };
@@ -106,18 +117,22 @@ pub fn digest(token: &str) -> Digest {
 }
 
 /// Looks after the licence until the manager stops.
-pub async fn run(app: App) -> anyhow::Result<()> {
-    let mut changed = app.http.watch.receiver(Topic::License);
+pub async fn run(
+    licensing: Arc<Licensing>,
+    watch: Arc<Watch>,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let mut changed = watch.receiver(Topic::License);
     let mut watched = Watched::default();
-    while !app.stop.is_cancelled() {
-        let view = app.group.stale();
+    while !stop.is_cancelled() {
+        let view = licensing.group.stale();
         if view.state.meta().group_id.is_some() {
-            watched.look(&app, &view).await;
+            watched.look(&licensing, &view).await;
         }
         tokio::select! {
             _ = changed.changed() => {}
             () = tokio::time::sleep(STEP) => {}
-            () = app.stop.cancelled() => {}
+            () = stop.cancelled() => {}
         }
     }
     Ok(())
@@ -136,9 +151,9 @@ struct Subject {
 struct FileWatch(Option<(Option<Digest>, Instant)>);
 
 impl FileWatch {
-    fn digest(&mut self, licensing: &Licensing, now: Instant) -> Option<Digest> {
+    fn digest(&mut self, verifier: &Verifier, now: Instant) -> Option<Digest> {
         let recent = self.0.filter(|(_, at)| now.duration_since(*at) < AGAIN);
-        let read = recent.unwrap_or_else(|| (licensing.file_digest(), now));
+        let read = recent.unwrap_or_else(|| (verifier.file_digest(), now));
         self.0 = Some(read);
         read.0
     }
@@ -154,25 +169,25 @@ struct Watched {
 }
 
 impl Watched {
-    async fn look(&mut self, app: &App, view: &StateView) {
+    async fn look(&mut self, licensing: &Licensing, view: &StateView) {
         let state = &view.state;
         self.tell(state);
         let Some(record) = state.license() else {
             self.checked = None;
-            *lock(&app.licensing.found) = None;
+            *lock(&licensing.verifier.found) = None;
             return;
         };
-        self.check(app, state, record);
+        self.check(licensing, state, record);
         let recently = self.tried.is_some_and(|at| at.elapsed() < AGAIN);
-        let Some(found) = app.licensing.found().filter(|_| !recently) else {
+        let Some(found) = licensing.verifier.found().filter(|_| !recently) else {
             return;
         };
-        if is_news(app, state, &found) {
+        if is_news(licensing, state, &found) {
             self.tried = Some(Instant::now());
-            report(app, &found).await;
-        } else if found.problem.is_some() && view.leader == Some(me(app)) {
+            report(licensing, &found).await;
+        } else if found.problem.is_some() && view.leader == Some(me(licensing)) {
             self.tried = Some(Instant::now());
-            hand_over(app, state, &found).await;
+            hand_over(licensing, state, &found).await;
         }
     }
 
@@ -202,14 +217,17 @@ impl Watched {
         self.told = Some(now);
     }
 
-    fn check(&mut self, app: &App, state: &ClusterState, record: &LicenseRecord) {
+    fn check(&mut self, licensing: &Licensing, state: &ClusterState, record: &LicenseRecord) {
         let license = digest(&record.token);
         let subject = Subject {
             license,
-            secrets: app.trust.ring().ids(),
-            file: self.file.digest(&app.licensing, Instant::now()),
+            secrets: licensing.trust.ring().ids(),
+            file: self.file.digest(&licensing.verifier, Instant::now()),
         };
-        let failed = app.licensing.found().is_some_and(|it| it.problem.is_some());
+        let failed = licensing
+            .verifier
+            .found()
+            .is_some_and(|it| it.problem.is_some());
         let every = if failed { AGAIN } else { DAILY };
         let fresh = self
             .checked
@@ -219,33 +237,33 @@ impl Watched {
             return;
         }
         self.checked = Some((subject, Instant::now()));
-        let problem = problem(app, state, record);
-        let before = app.licensing.found();
+        let problem = problem(licensing, state, record);
+        let before = licensing.verifier.found();
         let known = before.is_some_and(|it| it.license == license && it.problem == problem);
         match &problem {
             Some(problem) if !known => tracing::error!(
                 "the installed licence does not verify on {}: {problem}",
-                app.settings.name
+                licensing.name
             ),
             None if !known => tracing::info!("the installed licence verifies"),
             _ => {}
         }
-        *lock(&app.licensing.found) = Some(Found {
+        *lock(&licensing.verifier.found) = Some(Found {
             license,
             at_ms: clock::decide_ms(state),
             problem,
-            signed_with: license::signer(&keys(app), &record.token),
+            signed_with: license::signer(&keys(licensing), &record.token),
         });
     }
 }
 
-fn me(app: &App) -> ManagerId {
-    app.group.identity().manager_id
+fn me(licensing: &Licensing) -> ManagerId {
+    licensing.group.identity().manager_id
 }
 
 /// Why the installed licence does not verify here. Its dates are the state's matter.
-fn problem(app: &App, state: &ClusterState, record: &LicenseRecord) -> Option<String> {
-    let verified = license::read(&keys(app), &record.token).and_then(|license| {
+fn problem(licensing: &Licensing, state: &ClusterState, record: &LicenseRecord) -> Option<String> {
+    let verified = license::read(&keys(licensing), &record.token).and_then(|license| {
         license.check_group(&Groups::of(state))?;
         match license.claims == record.claims {
             true => Ok(()),
@@ -258,38 +276,38 @@ fn problem(app: &App, state: &ClusterState, record: &LicenseRecord) -> Option<St
 }
 
 /// Whether the group does not know it yet, or has not heard it for a day.
-fn is_news(app: &App, state: &ClusterState, found: &Found) -> bool {
-    let known = state.license_notes().checks.get(&me(app));
+fn is_news(licensing: &Licensing, state: &ClusterState, found: &Found) -> bool {
+    let known = state.license_notes().checks.get(&me(licensing));
     let is_known = known.is_some_and(|it| {
         it.license == found.license
             && it.problem == found.problem
             && found.at_ms < it.at_ms.saturating_add(DAILY_MS)
     });
     // Who is not registered yet has no name in the trail.
-    !is_known && state.manager(me(app)).is_some()
+    !is_known && state.manager(me(licensing)).is_some()
 }
 
-async fn report(app: &App, found: &Found) {
+async fn report(licensing: &Licensing, found: &Found) {
     let command = Command::ReportLicense {
-        manager_id: me(app),
+        manager_id: me(licensing),
         license: found.license,
         problem: found.problem.clone(),
     };
-    if let Err(error) = propose(app, command).await {
+    if let Err(error) = propose(&licensing.group, command).await {
         tracing::debug!("the licence's check is not written, trying again: {error}");
     }
 }
 
 /// Who cannot verify the licence should not decide about it. While nobody can, what was verified when it was installed
 /// goes on: a lost key stops nobody's traffic.
-async fn hand_over(app: &App, state: &ClusterState, found: &Found) {
+async fn hand_over(licensing: &Licensing, state: &ClusterState, found: &Found) {
     let checks = &state.license_notes().checks;
     let fits = |id: &ManagerId| {
         checks
             .get(id)
             .is_some_and(|it| it.license == found.license && it.problem.is_none())
     };
-    let members = app.group.status().members;
+    let members = licensing.group.status().members;
     let to = members
         .into_iter()
         .find(|it| it.voter && it.reachable == Some(true) && fits(&it.id));
@@ -298,19 +316,22 @@ async fn hand_over(app: &App, state: &ClusterState, found: &Found) {
     };
     tracing::warn!(
         "{} cannot verify the licence and hands the leadership to {}",
-        app.settings.name,
+        licensing.name,
         to.node.name
     );
     let deadline = Instant::now() + CHANGE_WITHIN;
-    if let Err(error) = app.group.transfer_leadership(to.id, deadline).await {
+    if let Err(error) = licensing.group.transfer_leadership(to.id, deadline).await {
         tracing::warn!("the leadership was not handed over: {error}");
     }
 }
 
 /// Name of the key with which this manager verified the installed licence.
-pub fn signed_with(app: &App, state: &ClusterState) -> Option<String> {
+pub fn signed_with(licensing: &Licensing, state: &ClusterState) -> Option<String> {
     let installed = digest(&state.license()?.token);
-    let found = app.licensing.found().filter(|it| it.license == installed);
+    let found = licensing
+        .verifier
+        .found()
+        .filter(|it| it.license == installed);
     found?.signed_with
 }
 
@@ -336,7 +357,7 @@ pub fn checks(state: &ClusterState) -> Vec<api::LicenseCheck> {
 }
 
 /// What of the licence wants an operator.
-pub fn alarms(app: &App, view: &StateView) -> Vec<api::Alarm> {
+pub fn alarms(licensing: &Licensing, view: &StateView) -> Vec<api::Alarm> {
     let alarm = |kind: &str, message: String, since: String| api::Alarm {
         kind: kind.into(),
         message,
@@ -344,8 +365,8 @@ pub fn alarms(app: &App, view: &StateView) -> Vec<api::Alarm> {
         fleet: None,
     };
     let mut alarms = Vec::new();
-    let own = app.licensing.found().filter(|it| it.problem.is_some());
-    let name = &app.settings.name;
+    let own = licensing.verifier.found().filter(|it| it.problem.is_some());
+    let name = &licensing.name;
     let mut unverified: Vec<_> = checks(&view.state)
         .into_iter()
         .filter(|it| it.problem.is_some() && it.manager != *name)
@@ -362,23 +383,12 @@ pub fn alarms(app: &App, view: &StateView) -> Vec<api::Alarm> {
     alarms
 }
 
-/// Who was refused for want of a seat; only the leader knows.
-pub fn without_seat(app: &App) -> Option<String> {
-    let waiting = app.sessions.waiting();
-    let names: Vec<_> = waiting.iter().take(5).map(String::as_str).collect();
-    let more = if waiting.len() > 5 { " and others" } else { "" };
-    (!waiting.is_empty()).then(|| {
-        format!(
-            "{} node(s) wait for a seat ({}{more}): upgrade the licence, or take out nodes that are gone with `nodes remove`",
-            waiting.len(),
-            names.join(", ")
-        )
-    })
-}
-
 /// For the metrics: whether this manager's key verifies what is installed; 1 without a licence.
-pub fn verifies(app: &App) -> bool {
-    app.licensing.found().is_none_or(|it| it.problem.is_none())
+pub fn verifies(licensing: &Licensing) -> bool {
+    licensing
+        .verifier
+        .found()
+        .is_none_or(|it| it.problem.is_none())
 }
 
 #[cfg(test)]
@@ -392,7 +402,7 @@ mod tests {
     };
 
     /// One that this group issued itself.
-    fn issued(app: &App) -> LicenseRecord {
+    fn issued(licensing: &Licensing) -> LicenseRecord {
         let claims = Claims {
             subscriber: "Acme".into(),
             level: "business".into(),
@@ -406,7 +416,7 @@ mod tests {
             claims,
             groups: Vec::new(),
         };
-        let ring = app.trust.ring();
+        let ring = licensing.trust.ring();
         let held = ring.all().next().expect("a secret");
         let token = license.issue(&IssuerKey::of_group(&held.secret));
         LicenseRecord {
@@ -420,34 +430,39 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_licence_that_verifies_is_verified_and_told_of_again_after_a_day() {
         let manager = Manager::start().await;
-        let app = &manager.app;
+        let licensing = &manager.api.licensing;
         until("this manager's name in the state", || {
-            app.group.stale().state.manager(me(app)).is_some()
+            licensing
+                .group
+                .stale()
+                .state
+                .manager(me(licensing))
+                .is_some()
         })
         .await;
-        let install = Command::InstallLicense(issued(app));
-        propose(app, install).await.expect("installed");
+        let install = Command::InstallLicense(issued(licensing));
+        propose(&licensing.group, install).await.expect("installed");
         let mut watched = Watched::default();
-        watched.look(app, &app.group.stale()).await;
+        watched.look(licensing, &licensing.group.stale()).await;
 
-        let state = app.group.stale().state;
-        let mut found = app.licensing.found().expect("it was verified");
+        let state = licensing.group.stale().state;
+        let mut found = licensing.verifier.found().expect("it was verified");
         assert_eq!(found.problem, None);
-        assert_eq!(signed_with(app, &state).as_deref(), Some("HS256"));
-        let told_ms = state.license_notes().checks[&me(app)].at_ms;
+        assert_eq!(signed_with(licensing, &state).as_deref(), Some("HS256"));
+        let told_ms = state.license_notes().checks[&me(licensing)].at_ms;
         for (passed_ms, again) in [(DAILY_MS - 1, false), (DAILY_MS, true)] {
             found.at_ms = told_ms + passed_ms;
-            assert_eq!(is_news(app, &state, &found), again, "{passed_ms} ms");
+            assert_eq!(is_news(licensing, &state, &found), again, "{passed_ms} ms");
         }
 
         let record = state.license().expect("installed");
         for (passed, again) in [(DAILY - AGAIN, false), (DAILY, true)] {
             found.at_ms = 0;
-            *lock(&app.licensing.found) = Some(found.clone());
+            *lock(&licensing.verifier.found) = Some(found.clone());
             let (_, at) = watched.checked.as_mut().expect("checked");
             *at = Instant::now().checked_sub(passed).expect("a time");
-            watched.check(app, &state, record);
-            let at_ms = app.licensing.found().map(|it| it.at_ms);
+            watched.check(licensing, &state, record);
+            let at_ms = licensing.verifier.found().map(|it| it.at_ms);
             assert_eq!(at_ms > Some(0), again, "{passed:?}");
         }
         manager.stop().await;
@@ -459,13 +474,13 @@ mod tests {
         let path = dir.path().join("verify.key");
         let write = |key: &str| std::fs::write(&path, format!("hs256:{}", key.repeat(32)));
         write("01").expect("written");
-        let licensing = Licensing::open(Some(path.clone())).expect("a key");
+        let verifier = Verifier::open(Some(path.clone())).expect("a key");
         let (mut file, start) = (FileWatch::default(), Instant::now());
-        let first = file.digest(&licensing, start);
+        let first = file.digest(&verifier, start);
         assert!(first.is_some());
         write("02").expect("written");
-        assert_eq!(file.digest(&licensing, start + STEP), first);
-        let second = file.digest(&licensing, start + AGAIN);
+        assert_eq!(file.digest(&verifier, start + STEP), first);
+        let second = file.digest(&verifier, start + AGAIN);
         assert!(second.is_some() && second != first);
     }
 }

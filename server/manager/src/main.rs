@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use krakend_cluster_manager::{app, cli, log, settings};
+use krakend_cluster_manager::{app, cli, exit, log, settings};
 use krakend_log::{console, tell};
 
 /// A manager makes and drops many small values on several threads; the system's allocator takes a third of its time.
@@ -54,7 +54,7 @@ fn check(settings: &settings::Settings) -> ExitCode {
     for warning in &settings.warnings {
         tell!("krakend-cluster-manager: warning: {warning}");
     }
-    match settings::check_files(settings).join("\n") {
+    match app::check_files(settings).join("\n") {
         wrong if wrong.is_empty() => match console::say("the settings are valid") {
             Ok(_) => ExitCode::SUCCESS,
             Err(error) => {
@@ -98,12 +98,12 @@ fn main() -> ExitCode {
     runtime.shutdown_background();
     match ended {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.is::<app::StartAgain>() => start_again(),
+        Err(error) if error.is::<exit::StartAgain>() => start_again(),
         Err(error) => {
-            tracing::error!("{}", cli::in_a_line(&error));
-            if error.is::<app::WrongSettings>() {
+            tracing::error!("{}", krakend_cli::in_a_line(&error));
+            if error.is::<exit::WrongSettings>() {
                 ExitCode::from(EXIT_SETTINGS)
-            } else if error.is::<app::DamagedFiles>() {
+            } else if error.is::<exit::DamagedFiles>() {
                 ExitCode::from(EXIT_DAMAGED)
             } else {
                 ExitCode::FAILURE

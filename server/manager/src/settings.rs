@@ -5,14 +5,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use krakend_raft::ManagerNode;
 use krakend_settings::{Found, Sources, host_and_port, list, listen_address};
-pub use krakend_settings::{SettingsError, WrongSettings};
 use serde::Deserialize;
 
 use crate::log::LogFormat;
 
+pub use krakend_settings::{SettingsError, WrongSettings};
+
 mod backups;
-mod check;
 mod health;
 mod https;
 mod influx;
@@ -21,7 +22,6 @@ mod proxies;
 mod snapshots;
 
 pub use backups::BackupSettings;
-pub use check::check_files;
 pub use https::{Https, HttpsMode};
 pub use influx::InfluxSettings;
 pub use partial::Partial;
@@ -107,6 +107,16 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// This manager's name, and the addresses at which others reach it.
+    pub fn manager_node(&self) -> ManagerNode {
+        ManagerNode {
+            name: self.name.clone(),
+            raft_address: self.advertised(&self.listen_managers),
+            node_address: self.advertised(&self.listen_nodes),
+            http_address: self.advertised(&self.listen_http),
+        }
+    }
+
     /// Reads and merges. `file`: named by the user, so it must exist; otherwise the default file may be missing.
     ///
     /// # Errors

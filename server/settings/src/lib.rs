@@ -2,6 +2,7 @@
 //! that is certain, else refused with what, where and what to do.
 
 mod address;
+mod duration;
 mod environment;
 mod file;
 mod input;
@@ -13,6 +14,7 @@ mod text;
 mod value;
 
 pub use address::{bind_address, host, host_and_port, listen_address};
+pub use duration::parse_duration;
 pub use environment::{variables, without_empty_variables};
 pub use input::{exists, is_standard, read};
 pub use list::list;

@@ -4,14 +4,16 @@
 
 use std::borrow::Cow;
 
+use krakend_redact::push_token;
 use serde_json::{Map, Value};
 
-use super::duration::nanoseconds;
-use super::levels::{Key, Kind, Level, SERVICE};
-use super::positions::push_token;
-use super::report::Strictness;
-use super::unfilled::variable_in;
-use super::walk::Walk;
+use super::{
+    duration::nanoseconds,
+    levels::{Key, Kind, Level, SERVICE},
+    report::Strictness,
+    unfilled::variable_in,
+    walk::Walk,
+};
 
 /// Durations below this were not meant as nanoseconds.
 const LEAST_MEANT_NANOSECONDS: i64 = 1_000_000;

@@ -2,9 +2,12 @@
 
 use std::collections::HashMap;
 
-use super::positions::Index;
-use super::report::{Finding, Report, Severity, Summary};
-use crate::secrets::{hide_in_text, placeholder};
+use krakend_redact::{hide_in_text, placeholder};
+
+use super::{
+    positions::Index,
+    report::{Finding, Report, Severity, Summary},
+};
 
 /// More would help nobody and cost memory: places, and kinds, of each severity.
 const MAX_FINDINGS: usize = 200;

@@ -1,12 +1,15 @@
 //! What a real KrakenD said of a document, beside what is known here.
 
+use krakend_redact::push_token;
 use serde_json::Value;
 
-use super::convert::as_krakend_reads;
-use super::paths::{parameters, routed};
-use super::positions::{Index, push_token};
-use super::report::{Finding, Report, Severity, Summary};
-use super::source;
+use super::{
+    convert::as_krakend_reads,
+    paths::{parameters, routed},
+    positions::Index,
+    report::{Finding, Report, Severity, Summary},
+    source,
+};
 
 /// Mistakes that KrakenD's check passes over, and that end it when it starts.
 const FATAL_AT_START: [&str; 5] = [

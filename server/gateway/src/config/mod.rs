@@ -29,7 +29,6 @@ mod tests;
 pub(crate) use namespaces::short_namespace;
 pub(crate) use nearest::did_you_mean;
 pub(crate) use paths::{Piece, UrlPattern, placeholder, shape};
-pub(crate) use positions::push_token;
 pub(crate) use transport::{ClientTls, Transport};
 
 pub use client_ip::ClientIpRules;
@@ -44,9 +43,8 @@ pub use report::{Finding, Report, Severity, Strictness, Summary};
 pub use source::MAX_DOCUMENT_BYTES;
 
 use serde_json::Value;
-use walk::Walk;
 
-use crate::secrets;
+use walk::Walk;
 
 /// Everything wrong or remarkable in a document. Never fails: what cannot be read is a finding too.
 pub fn check(document: &[u8], strictness: Strictness) -> Report {
@@ -107,12 +105,12 @@ fn read_value(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
 /// The placeholders alone: whatever else is wrong where they stand may be their fault.
 fn hidden_secrets(document: &[u8]) -> Option<Report> {
     let text = std::str::from_utf8(document).ok()?;
-    let value = match text.contains(secrets::PLACEHOLDER_BEGINS) {
+    let value = match text.contains(krakend_redact::PLACEHOLDER_BEGINS) {
         true => serde_json::from_str(text).ok()?,
         false => return None,
     };
     let mut walk = Walk::new(Strictness::Strict);
-    for pointer in secrets::placeholders(&value) {
+    for pointer in krakend_redact::placeholders(&value) {
         let message = "a secret was hidden here from whoever made this copy; write the secret itself, or start from a copy with all of them: `config export`, for operators".to_owned();
         walk.error("hidden-secret", pointer, message);
     }

@@ -4,6 +4,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use krakend_redact::push_token;
+
 /// A place in the text, both 1-based; columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
@@ -253,18 +255,6 @@ impl Scanner<'_> {
         }
         self.at = self.at.min(self.text.len());
         &self.text[start..self.at]
-    }
-}
-
-/// Appends one reference token, escaped after RFC 6901.
-pub fn push_token(pointer: &mut String, token: &str) {
-    pointer.push('/');
-    for c in token.chars() {
-        match c {
-            '~' => pointer.push_str("~0"),
-            '/' => pointer.push_str("~1"),
-            c => pointer.push(c),
-        }
     }
 }
 

@@ -1,18 +1,19 @@
 //! Reading members out of a JSON tree while gathering findings instead of stopping at the first.
 
-use std::collections::HashMap;
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
+use krakend_redact::push_token;
 use serde_json::{Map, Value};
 
-use super::duration::{nanoseconds, parse_duration};
-use super::findings::Findings;
-use super::levels::{Kind, Level, Support};
-use super::namespaces;
-use super::nearest::did_you_mean;
-use super::old_names;
-use super::positions::push_token;
-use super::report::{Report, Strictness};
+use super::{
+    duration::{nanoseconds, parse_duration},
+    findings::Findings,
+    levels::{Kind, Level, Support},
+    namespaces,
+    nearest::did_you_mean,
+    old_names,
+    report::{Report, Strictness},
+};
 
 /// Names for which a near one is looked for: that takes longer than everything else.
 const MAX_ADVISED: usize = 500;

@@ -1,17 +1,22 @@
 //! The hosts of a backend, which take turns.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicUsize, Ordering},
+};
 
-use http::Uri;
-use http::uri::InvalidUri;
+use http::{Uri, uri::InvalidUri};
+use krakend_redact::without_secrets;
 use tokio::time::{Instant, timeout_at};
 
-use super::client::CallError;
-use super::discovery::{Found, ask_dns};
-use crate::config;
-use crate::secrets::without_secrets;
-use crate::statistics::{BackendSeries, Statistics};
+use super::{
+    client::CallError,
+    discovery::{Found, ask_dns},
+};
+use crate::{
+    config,
+    statistics::{BackendSeries, Statistics},
+};
 
 /// One host with its statistics.
 pub struct Host {

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
+use krakend_cli::{Output, commands, output::say, tables};
 use krakend_domain::Claims;
 use krakend_log::tell;
 
-use super::{Output, commands, output::say, tables};
 use crate::{
     clock,
     http::license_of,

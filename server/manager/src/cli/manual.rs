@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
+use krakend_cli::output::say;
 
-use super::{Arguments, output::say};
+use super::Arguments;
 
 const NAME: &str = "krakend-cluster-manager";
 

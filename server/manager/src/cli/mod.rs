@@ -1,54 +1,24 @@
-//! The operator's command line against the HTTP API.
+//! The program's command line: a manager's flags, the commands that work on its files and keys, and those of `krakend-cli`.
 
 mod alone;
-mod audit;
-mod bundle;
-mod client;
-mod clock;
-mod commands;
-mod configuration;
 #[cfg(test)]
 mod documented;
-mod existing;
-mod failure;
-mod feature_level;
-mod follow;
-mod former;
 mod issue;
-mod keyring;
-mod logs;
-mod looking;
 mod manual;
-mod members;
-pub(crate) mod nearest;
-mod nodes;
 mod offline;
-mod output;
-mod profile;
-mod refused;
-mod rollout;
-mod secret;
 mod snapshot;
-mod status;
-mod table;
-mod tables;
-mod tokens;
-mod unnamed;
 mod user;
-mod watch;
 
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 use clap::{
-    Args, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
+    CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
 };
-
+use krakend_cli::{Client, client::ApiClient, finish, license};
 use krakend_log::console;
 
-use crate::{duration::parse_duration, settings::Partial};
-pub use failure::in_a_line;
-use output::{Ended, Output};
-use profile::Flags;
+use crate::settings::Partial;
+use snapshot::Snapshot;
 
 const WRONG_USE: u8 = 2;
 
@@ -126,135 +96,26 @@ impl Arguments {
             }
         }
         let mut arguments = Self::from_arg_matches(&matches)?;
-        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        arguments.client.flags = Flags {
-            server: is_flag("server"),
-            token_file: is_flag("token_file"),
-            ca_file: is_flag("ca_file"),
-            profile: is_flag("profile"),
-        };
-        let token = std::env::var("KRAKEND_CM_TOKEN").ok();
-        arguments.client.token = token.filter(|it| !it.trim().is_empty());
+        arguments.client.complete(&matches);
         Ok(arguments)
     }
 }
 
-/// Which manager a command asks, and as whom.
-#[derive(Args, Clone, Default)]
-#[command(next_help_heading = "Which manager, and how its answers are printed")]
-pub struct Client {
-    /// URLs of managers, separated by commas; the next is tried when one does not answer [default: http://127.0.0.1:9897]
-    #[arg(
-        long,
-        global = true,
-        env = "KRAKEND_CM_SERVER",
-        value_delimiter = ',',
-        value_name = "URL"
-    )]
-    pub server: Vec<String>,
-    /// File with the API token [default: /var/lib/krakend-cluster-manager/admin-token]
-    #[arg(
-        long,
-        global = true,
-        env = "KRAKEND_CM_TOKEN_FILE",
-        value_name = "FILE"
-    )]
-    pub token_file: Option<PathBuf>,
-    /// File with the authorities that certify the managers' HTTPS [default: those that this machine trusts]
-    #[arg(long, global = true, env = "KRAKEND_CM_CA_FILE", value_name = "FILE")]
-    pub ca_file: Option<PathBuf>,
-    /// Profile to use, of those in the file --config [default: the one that it calls `current`]
-    #[arg(long, global = true, env = "KRAKEND_CM_PROFILE", value_name = "NAME")]
-    pub profile: Option<String>,
-    /// File with the profiles [default: ~/.config/krakend-cm/config.yml]
-    #[arg(long, global = true, env = "KRAKEND_CM_CONFIG", value_name = "FILE")]
-    pub config: Option<PathBuf>,
-    /// How answers are printed
-    #[arg(
-        short,
-        long,
-        global = true,
-        env = "KRAKEND_CM_OUTPUT",
-        default_value = "table"
-    )]
-    pub output: Output,
-    #[arg(skip)]
-    pub flags: Flags,
-    /// From the environment.
-    #[arg(skip)]
-    pub token: Option<String>,
-}
-
 #[derive(Subcommand)]
 pub enum Command {
-    /// Is the group healthy and if not why, who leads, how many managers can be lost, nodes, rollout, licence, alarms
-    ///
-    /// Ends with 0 when it is healthy, with 2 when something wants an operator, with 1 when no manager is reached.
-    Status(watch::Watch),
-    /// Managers of the group: list, add, remove, promote, transfer-leadership
-    #[command(args_conflicts_with_subcommands = true)]
-    Managers {
-        #[command(subcommand)]
-        command: Option<Managers>,
-        #[command(flatten)]
-        watch: watch::Watch,
-    },
-    /// Fleets, which are named sets of nodes that share one configuration: list, create, remove
-    #[command(subcommand)]
-    Fleets(Fleets),
-    /// Nodes, by name or id: list, show, drain, undrain, restart, remove, log
-    #[command(args_conflicts_with_subcommands = true)]
-    Nodes {
-        #[command(subcommand)]
-        command: Option<nodes::Nodes>,
-        #[command(flatten)]
-        list: nodes::List,
-    },
-    /// Configuration versions: publish, adopt, check, list, show, diff, rollback, export, wait
-    #[command(subcommand)]
-    Config(configuration::Config),
-    /// How far each node is with its fleet's newest version
-    Rollout(rollout::RolloutOf),
-    /// What happened, newest last
-    Events(looking::Events),
-    /// Requests, errors, latency and bytes by endpoint, and calls by backend, of the last hour or another time
-    Stats(looking::Stats),
+    #[command(flatten)]
+    Online(krakend_cli::Command),
     /// The licence: show, install, remove, verify; for who issues them: issue, new-key
     #[command(subcommand)]
     License(License),
     /// Backups: save, inspect, restore
     #[command(subcommand)]
-    Snapshot(snapshot::Snapshot),
+    Snapshot(Snapshot),
     /// Make one manager a group of its own after most managers were lost for good
     ///
     /// To be run on that manager's machine, while the manager is stopped. `--dry-run` tells what would be kept and what lost: compare
     /// what it says on every machine that is left.
     Recover(offline::Recover),
-    /// Tokens for people and programs: create, list, revoke; for nodes that join: create-join, list-join
-    #[command(subcommand)]
-    Token(tokens::Token),
-    /// The group's time, and managers whose clocks are wrong: status, confirm, reset
-    #[command(subcommand)]
-    Clock(clock::Clock),
-    /// What the group may use of a new version, once all managers run it: status, raise
-    #[command(subcommand)]
-    FeatureLevel(feature_level::FeatureLevel),
-    /// The group's secret and its exchange for a new one: status, rotate
-    #[command(subcommand)]
-    Secret(secret::Secret),
-    /// The keys that authenticate gossip: list, install, use, remove, while everything runs
-    #[command(subcommand)]
-    Keyring(keyring::Keyring),
-    /// Who changed what: list, export, verify
-    #[command(subcommand)]
-    Audit(audit::Audit),
-    /// The newest log lines of the manager that is asked
-    Log(logs::Lines),
-    /// Show how much the asked manager or a node logs, or change it until the next start
-    LogLevel(logs::LogLevel),
-    /// For somebody who helps: bundle, a file with everything but secrets
-    #[command(subcommand)]
-    Debug(bundle::Debug),
     /// Print the completion script of a shell, for instance `completion bash > /etc/bash_completion.d/krakend-cm`
     Completion {
         /// Shell that the script is for
@@ -269,61 +130,6 @@ pub enum Command {
 }
 
 #[derive(Subcommand)]
-pub enum Managers {
-    /// Who is in the group, who leads, how far each is behind; the same as `managers` alone
-    List(watch::Watch),
-    /// Invite a new manager: prints what to put on its machine
-    Add {
-        /// How long the invitation is valid, for instance 1h
-        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
-        ttl: u64,
-    },
-    /// Take a manager out of the group, by name or id
-    Remove {
-        /// Name or id
-        manager: String,
-    },
-    /// Give a manager that has just joined its vote now, without waiting until it was stable
-    Promote {
-        /// Name or id
-        manager: String,
-    },
-    /// Make another manager the leader
-    TransferLeadership {
-        /// Name or id [default: the one whose log reaches furthest]
-        manager: Option<String>,
-    },
-}
-
-#[derive(Subcommand)]
-pub enum Fleets {
-    /// Fleets with their newest version and number of nodes
-    List(watch::Watch),
-    /// Make a fleet; nodes join it by a join token that names it
-    Create {
-        /// 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
-        name: String,
-        /// What its nodes will run: configurations are judged by that until there are some
-        #[arg(long, value_enum)]
-        gateway: Option<Gateway>,
-    },
-    /// Remove a fleet that has no nodes, with its versions and join tokens
-    Remove {
-        /// Its name
-        name: String,
-    },
-}
-
-/// What serves the traffic on nodes.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub enum Gateway {
-    /// A real KrakenD
-    Krakend,
-    /// The gateway inside krakend-node
-    Embedded,
-}
-
-#[derive(Subcommand)]
 pub enum License {
     /// Issue a licence, with the issuer's key file; needs no running manager
     Issue(issue::Issue),
@@ -331,30 +137,13 @@ pub enum License {
     NewKey(issue::NewKey),
     /// Verify a licence: with --key-file or --secret-file here, or else by asking a manager whether it would take it
     Verify(issue::Verify),
-    /// Install a licence
-    Install {
-        /// File with the licence; `-` reads standard input
-        file: PathBuf,
-    },
-    /// Which licence is installed, until when, and how many seats are taken
-    Show(watch::Watch),
-    /// Remove the licence; the free version's limits hold from then on
-    Remove,
+    #[command(flatten)]
+    Installed(license::License),
 }
 
 /// Runs one command and ends as [`EXIT_CODES`] says, with the reason on standard error.
 pub fn run(command: Command, options: &Client) -> ExitCode {
     let output = options.output;
-    let command = match command {
-        Command::Completion { shell } => return finish(manual::completion(shell), output),
-        Command::Man { directory } => return finish(manual::pages(&directory), output),
-        Command::License(License::Issue(issue)) => return finish(issue.run(), output),
-        Command::License(License::NewKey(new_key)) => return finish(new_key.run(), output),
-        Command::License(License::Verify(verify)) if verify.is_offline() => {
-            return finish(verify.run(output), output);
-        }
-        command => command,
-    };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -365,27 +154,27 @@ pub fn run(command: Command, options: &Client) -> ExitCode {
 }
 
 async fn run_async(command: Command, options: &Client) -> anyhow::Result<()> {
-    use snapshot::Snapshot;
+    let output = options.output;
+    let client = || ApiClient::new(options);
     match command {
-        Command::Snapshot(Snapshot::Inspect { file }) => snapshot::inspect(&file, options.output),
+        Command::Online(command) => krakend_cli::run(command, options).await,
+        Command::License(License::Issue(issue)) => issue.run(),
+        Command::License(License::NewKey(new_key)) => new_key.run(),
+        Command::License(License::Verify(verify)) if verify.is_offline() => verify.run(output),
+        Command::License(License::Verify(verify)) => {
+            license::verify(&client()?, &verify.file, output).await
+        }
+        Command::License(License::Installed(command)) => command.run(&client()?, output).await,
+        Command::Snapshot(Snapshot::Save { file, force, stale }) => {
+            snapshot::save(&client()?, (&file, force, stale), output).await
+        }
+        Command::Snapshot(Snapshot::Inspect { file }) => snapshot::inspect(&file, output),
         Command::Snapshot(Snapshot::Restore { file, place, epoch }) => {
-            snapshot::restore((&file, epoch), &place, options.output).await
+            snapshot::restore((&file, epoch), &place, output).await
         }
-        Command::Recover(recover) => recover.run(options.output).await,
-        command => commands::run(command, options).await,
-    }
-}
-
-fn finish(result: anyhow::Result<()>, output: Output) -> ExitCode {
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            failure::tell(&error, output);
-            match error.downcast_ref::<Ended>() {
-                Some(ended) => ExitCode::from(ended.code),
-                None => ExitCode::FAILURE,
-            }
-        }
+        Command::Recover(recover) => recover.run(output).await,
+        Command::Completion { shell } => manual::completion(shell),
+        Command::Man { directory } => manual::pages(&directory),
     }
 }
 
@@ -410,7 +199,7 @@ mod tests {
         ] {
             let arguments = read(line).expect("taken");
             assert_eq!(arguments.client.server, ["http://a:1"]);
-            assert!(arguments.client.output == Output::Json);
+            assert!(arguments.client.output == krakend_cli::Output::Json);
             let flags = arguments.client.flags;
             assert!(flags.server && !flags.profile, "{line}");
         }

@@ -3,12 +3,13 @@
 use std::{io::IsTerminal, path::PathBuf};
 
 use anyhow::{Context, bail};
+use krakend_cli::{Output, output::say, tables::plural};
 use krakend_log::tell;
 use krakend_raft::{Founded, Survey};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{Output, output::say, tables::plural, user};
+use super::user;
 use crate::{
     clock,
     settings::{Partial, Settings},

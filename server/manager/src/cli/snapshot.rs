@@ -9,22 +9,20 @@ use std::{
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use http_body_util::BodyExt;
+use krakend_cli::{
+    Output,
+    client::{ApiClient, Ask},
+    output::say,
+    tables::table,
+    unnamed::Unnamed,
+};
 use krakend_domain::Digest;
 use krakend_log::tell;
-use krakend_raft::{
-    BackupContents, BackupMeta, ManagerNode, RestoreOrder, read_backup, verify_backup,
-};
+use krakend_raft::{BackupContents, BackupMeta, RestoreOrder, read_backup, verify_backup};
 use krakend_storage::{BackupFile, WrittenBackup};
 use serde_json::{Value, json};
 
-use super::{
-    Output,
-    client::{ApiClient, Ask},
-    offline,
-    output::say,
-    unnamed::Unnamed,
-    user,
-};
+use super::{offline, user};
 use crate::clock;
 
 /// Writing a large state takes a manager a while before its first byte.
@@ -186,10 +184,24 @@ fn show(contents: &BackupContents, file: &Path, output: Output) -> anyhow::Resul
                 meta.version
             ),
             format!("Licence     {level}, {} nodes", license.limits.max_nodes),
-            format!("\n{}", super::tables::backup_kinds(&contents.kinds)),
+            format!("\n{}", backup_kinds(&contents.kinds)),
         ]
         .join("\n")
     })
+}
+
+fn backup_kinds(
+    kinds: &std::collections::BTreeMap<&'static str, krakend_raft::KindSize>,
+) -> String {
+    let mut table = table(&["kind", "count", "bytes"]);
+    for (kind, size) in kinds {
+        table.add_row([
+            (*kind).to_owned(),
+            size.count.to_string(),
+            size.bytes.to_string(),
+        ]);
+    }
+    table.to_string()
 }
 
 /// Restores a backup into an empty data directory.
@@ -199,18 +211,12 @@ pub async fn restore(
     output: Output,
 ) -> anyhow::Result<()> {
     let settings = place.settings()?;
-    let node = ManagerNode {
-        name: settings.name.clone(),
-        raft_address: settings.advertised(&settings.listen_managers),
-        node_address: settings.advertised(&settings.listen_nodes),
-        http_address: settings.advertised(&settings.listen_http),
-    };
     if place.data_dir.is_none() && place.settings.is_none() {
         bail!("name the data directory with --data-dir, or the manager's settings with --settings");
     }
     let contents = read(file)?;
     let order = RestoreOrder {
-        node,
+        node: settings.manager_node(),
         epoch,
         by: user::name(),
         now_ms: clock::now_ms(),

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use krakend_domain::{ClusterState, Command, plan_clock_reports};
 
-use crate::app::App;
+use super::Control;
 
 /// What there is to write about the voters' clocks.
-pub fn reports(app: &App, state: &ClusterState) -> Vec<Command> {
-    let voters: Vec<_> = app
+pub fn reports(control: &Control, state: &ClusterState) -> Vec<Command> {
+    let voters: Vec<_> = control
         .group
         .status()
         .members
@@ -16,12 +16,12 @@ pub fn reports(app: &App, state: &ClusterState) -> Vec<Command> {
         .filter(|member| member.voter)
         .map(|member| member.id)
         .collect();
-    let read = app.group.clocks().readings;
+    let read = control.group.clocks().readings;
     let mut readings: BTreeMap<_, _> = read
         .into_iter()
         .filter(|reading| voters.contains(&reading.id))
         .map(|reading| (reading.id, reading.ahead_ms))
         .collect();
-    readings.insert(app.group.identity().manager_id, 0);
+    readings.insert(control.group.identity().manager_id, 0);
     plan_clock_reports(&readings, &voters, state.clocks_off())
 }

@@ -2,24 +2,24 @@
 //! would say that the whole group is down.
 
 use krakend_api as api;
-use krakend_gossip::{Hint, Member, MemberState};
-use krakend_raft::StateView;
+use krakend_gossip::{Gossip, Hint, Member, MemberState};
+use krakend_raft::{GroupHandle, StateView};
 use uuid::Uuid;
 
-use crate::{app::App, clock};
+use crate::clock;
 
 /// After so long a silence an election is over, and gossip has told of it.
 const SILENT_MS: u64 = 10_000;
 
 /// Who leads without this manager, and what to do; `None` while it hears a leader, or gossip knows of none that lives.
-pub fn left_out(app: &App, view: &StateView) -> Option<String> {
+pub fn left_out(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Option<String> {
     let silent = view.leader.is_none() && view.staleness_ms >= SILENT_MS;
     if !silent || view.state.meta().group_id.is_none() {
         return None;
     }
-    let me = app.group.identity().manager_id;
-    let leader = living_leader(me, &app.gossip.hint().borrow(), &app.gossip.members())?;
-    let known = app.group.status().members;
+    let me = group.identity().manager_id;
+    let leader = living_leader(me, &gossip.hint().borrow(), &gossip.members())?;
+    let known = group.status().members;
     let known = known.into_iter().find(|member| member.id == leader);
     let name = known.map_or_else(|| leader.to_string(), |member| member.node.name);
     Some(format!(
@@ -28,10 +28,10 @@ pub fn left_out(app: &App, view: &StateView) -> Option<String> {
 }
 
 /// The same as an alarm.
-pub fn alarm(app: &App, view: &StateView) -> Option<api::Alarm> {
+pub fn alarm(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Option<api::Alarm> {
     Some(api::Alarm {
         kind: "left-out".into(),
-        message: left_out(app, view)?,
+        message: left_out(group, gossip, view)?,
         since: clock::rfc3339(clock::now_ms().saturating_sub(view.staleness_ms)),
         fleet: None,
     })

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -12,8 +13,8 @@ use krakend_raft::{CHANGE_WITHIN, ChangeError, GroupStatus, ManagerNode, MemberS
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use super::propose;
-use crate::app::App;
+use super::Control;
+use crate::propose::propose;
 
 /// A learner may be so many entries behind and still count as caught up.
 const CAUGHT_UP_WITHIN: u64 = 250;
@@ -37,10 +38,10 @@ pub struct Keeper {
 
 impl Keeper {
     /// Looks once, and begins at most one change.
-    pub fn step(&mut self, app: &App) {
+    pub fn step(&mut self, control: &Arc<Control>) {
         let busy = self.change.as_ref().is_some_and(|it| !it.is_finished());
-        let status = app.group.status();
-        let observed = self.observe(app, &status, Instant::now(), busy);
+        let status = control.group.status();
+        let observed = self.observe(control, &status, Instant::now(), busy);
         for (name, answers) in self.news(&observed.managers, &status.members) {
             match answers {
                 true => tracing::info!("{name} answers again"),
@@ -50,8 +51,8 @@ impl Keeper {
         if busy {
             return;
         }
-        if let Some(step) = plan_managers(&observed, &app.settings.managers) {
-            let change = execute(app.clone(), step, status.members);
+        if let Some(step) = plan_managers(&observed, &control.settings.managers) {
+            let change = execute(control.clone(), step, status.members);
             self.change = Some(tokio::spawn(change));
         }
     }
@@ -79,7 +80,7 @@ impl Keeper {
 
     fn observe(
         &mut self,
-        app: &App,
+        control: &Control,
         status: &GroupStatus,
         now: Instant,
         busy: bool,
@@ -93,7 +94,7 @@ impl Keeper {
             self.joint.get_or_insert(now);
         }
         let last = status.last_log_index.unwrap_or(0);
-        let state = app.group.stale().state;
+        let state = control.group.stale().state;
         let managers = status.members.iter().map(|member| {
             let told = state.manager(member.id).map(node_of);
             self.observe_one(member, told, last, now)
@@ -158,37 +159,37 @@ fn new_node(member: &MemberStatus, told: Option<ManagerNode>) -> Option<ManagerN
     (newest != member.node).then_some(newest)
 }
 
-async fn execute(app: App, step: ManagerStep, members: Vec<MemberStatus>) {
+async fn execute(control: Arc<Control>, step: ManagerStep, members: Vec<MemberStatus>) {
     let find = |id: Uuid| members.iter().find(|it| it.id == id);
     let name = |id: Uuid| find(id).map_or_else(|| id.to_string(), |it| it.node.name.clone());
     let deadline = Instant::now() + CHANGE_WITHIN;
     let (done, told) = match step {
         ManagerStep::FinishJoint => {
             tracing::warn!("finishing a change of voters that was left half done");
-            (app.group.finish_joint().await, None)
+            (control.group.finish_joint().await, None)
         }
         ManagerStep::Promote(id) => {
             tracing::info!("{} has caught up: it gets a vote", name(id));
             let told = (id, ManagerChange::Promoted, "caught up and stable".into());
-            (app.group.promote(id, deadline).await, Some(told))
+            (control.group.promote(id, deadline).await, Some(told))
         }
         ManagerStep::Move(id) => {
-            let told = app.group.stale().state.manager(id).map(node_of);
+            let told = control.group.stale().state.manager(id).map(node_of);
             let Some(node) = find(id).and_then(|member| new_node(member, told)) else {
                 return;
             };
             tracing::info!("{} is now at {}", name(id), node.raft_address);
             let told = (id, ManagerChange::Moved, node.raft_address.clone());
-            (app.group.move_member(id, node).await, Some(told))
+            (control.group.move_member(id, node).await, Some(told))
         }
         ManagerStep::Remove { id, reason } => {
             tracing::warn!("removing {}: {reason}", name(id));
             let told = (id, ManagerChange::Removed, reason);
-            (app.group.remove(id, deadline).await, Some(told))
+            (control.group.remove(id, deadline).await, Some(told))
         }
     };
     match (done, told) {
-        (Ok(()), Some((id, change, by))) => tell(&app, changed(id, name(id), change, by)).await,
+        (Ok(()), Some((id, change, by))) => tell(&control, changed(id, name(id), change, by)).await,
         (Ok(()), None) => {}
         (Err(ChangeError::NoLeader), _) => {}
         (Err(error), _) => tracing::warn!("the membership was not changed: {error}"),
@@ -206,8 +207,8 @@ pub fn changed(id: Uuid, name: String, change: ManagerChange, by: String) -> Com
 }
 
 /// Puts a change into the event trail, and into the audit trail.
-async fn tell(app: &App, command: Command) {
-    if let Err(error) = propose(app, command).await {
+async fn tell(control: &Control, command: Command) {
+    if let Err(error) = propose(&control.group, command).await {
         tracing::warn!("the change of the membership is not in the event trail: {error}");
     }
 }

@@ -8,7 +8,7 @@ use krakend_domain::{
 };
 use krakend_gossip::MemberState;
 
-use crate::app::App;
+use super::Control;
 
 /// A goodbye in gossip that is older than this leader counts after so much silence: the node may have come back since.
 const OLD_GOODBYE_MS: u64 = 5_000;
@@ -61,8 +61,12 @@ impl Observer {
     }
 
     /// What gossip and sessions say now.
-    pub fn observe(&mut self, app: &App, state: &ClusterState) -> BTreeMap<NodeId, Observation> {
-        let gossip: HashMap<_, _> = app
+    pub fn observe(
+        &mut self,
+        control: &Control,
+        state: &ClusterState,
+    ) -> BTreeMap<NodeId, Observation> {
+        let gossip: HashMap<_, _> = control
             .gossip
             .members()
             .into_iter()
@@ -78,22 +82,22 @@ impl Observer {
             let look = Look {
                 state: node.state,
                 since_ms: node.state_since_ms,
-                session: app.sessions.is_live(node.id),
+                session: control.sessions.is_live(node.id),
                 gossip: gossip.unwrap_or(GossipView::Unknown),
                 left_for_good: gossip == Some(GossipView::Left)
-                    && app.gossip.has_left_for_good(node.id.0),
+                    && control.gossip.has_left_for_good(node.id.0),
                 answered: unreachable
-                    .then(|| app.gossip.answered(node.id.0))
+                    .then(|| control.gossip.answered(node.id.0))
                     .flatten(),
             };
             let seen = self.seen.entry(node.id).or_default();
             let observation = seen.observe(look, (now, self.since));
             if look.is_doubtful(&observation) && asked < ASKED_AT_ONCE {
                 asked += 1;
-                app.gossip.ask(node.id.0);
+                control.gossip.ask(node.id.0);
             }
             if look.is_missed() {
-                app.gossip.ask(node.id.0);
+                control.gossip.ask(node.id.0);
             }
             observed.insert(node.id, observation);
         }

@@ -1,12 +1,11 @@
 //! How this manager stays reachable when addresses change: while there is no leader, or the membership has an old
 //! address, it tells every address that it knows where it is.
 
-use std::{net::SocketAddr, path::Path, time::Duration};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use krakend_gossip::{Role, to_remember};
 
-use super::left_out;
-use crate::app::App;
+use super::{Control, left_out};
 
 const STEP: Duration = Duration::from_secs(1);
 /// Steps between two looks at whom gossip knows.
@@ -19,19 +18,19 @@ const SURE: u32 = 5;
 const SILENT_MS: u64 = 2_000;
 
 /// Until the manager stops.
-pub async fn stay_reachable(app: App) -> anyhow::Result<()> {
-    let file = app.settings.data_dir.join(REMEMBERED_FILE);
+pub async fn stay_reachable(control: Arc<Control>) -> anyhow::Result<()> {
+    let file = control.settings.data_dir.join(REMEMBERED_FILE);
     let mut remembered = read(&file);
-    app.gossip.join(&remembered);
+    control.gossip.join(&remembered);
     let mut steps = 0u32;
     let mut left_out_for = 0u32;
-    while !app.stop.is_cancelled() {
-        if app.group.group_id().is_some() && is_lost(&app) {
-            app.gossip.join(&remembered);
-            let addresses = addresses(&app);
-            app.group.announce(&addresses).await;
+    while !control.stop.is_cancelled() {
+        if control.group.group_id().is_some() && is_lost(&control) {
+            control.gossip.join(&remembered);
+            let addresses = addresses(&control);
+            control.group.announce(&addresses).await;
         }
-        match left_out(&app, &app.group.stale()) {
+        match left_out(&control, &control.group.stale()) {
             Some(reason) => {
                 left_out_for += 1;
                 if left_out_for == SURE {
@@ -42,31 +41,31 @@ pub async fn stay_reachable(app: App) -> anyhow::Result<()> {
         }
         steps = steps.wrapping_add(1);
         if steps.is_multiple_of(REMEMBER_EVERY) {
-            remember(&app, &file, &mut remembered);
+            remember(&control, &file, &mut remembered);
         }
         tokio::select! {
             () = tokio::time::sleep(STEP) => {}
-            () = app.stop.cancelled() => {}
+            () = control.stop.cancelled() => {}
         }
     }
     Ok(())
 }
 
 /// The others may not know where this manager is, or it where they are.
-fn is_lost(app: &App) -> bool {
-    let status = app.group.status();
-    let me = app.group.identity().manager_id;
+fn is_lost(control: &Control) -> bool {
+    let status = control.group.status();
+    let me = control.group.identity().manager_id;
     let moved = status
         .members
         .iter()
         .any(|it| it.id == me && it.moved.is_some());
-    let view = app.group.stale();
+    let view = control.group.stale();
     moved || view.leader.is_none() || view.staleness_ms > SILENT_MS
 }
 
 /// Where other managers may be: the membership, the settings, and gossip's members with the port they had.
-fn addresses(app: &App) -> Vec<String> {
-    let members = app.group.status().members;
+fn addresses(control: &Control) -> Vec<String> {
+    let members = control.group.status().members;
     let mut found: Vec<String> = members
         .iter()
         .map(|it| it.node.raft_address.clone())
@@ -76,9 +75,9 @@ fn addresses(app: &App) -> Vec<String> {
                 .filter_map(|it| it.moved.as_ref())
                 .map(|it| it.raft_address.clone()),
         )
-        .chain(app.settings.peers.iter().cloned())
+        .chain(control.settings.peers.iter().cloned())
         .collect();
-    for seen in app.gossip.members() {
+    for seen in control.gossip.members() {
         let member = members.iter().find(|it| it.id == seen.id);
         if seen.role == Role::Manager
             && let Some((_, port)) = member.and_then(|it| it.node.raft_address.rsplit_once(':'))
@@ -101,9 +100,9 @@ fn read(file: &Path) -> Vec<SocketAddr> {
 }
 
 /// Only a hint for the next start, so it is not worth an fsync.
-fn remember(app: &App, file: &Path, remembered: &mut Vec<SocketAddr>) {
-    let me = app.group.identity().manager_id;
-    let alive = to_remember(me, &app.gossip.members(), MAX_REMEMBERED);
+fn remember(control: &Control, file: &Path, remembered: &mut Vec<SocketAddr>) {
+    let me = control.group.identity().manager_id;
+    let alive = to_remember(me, &control.gossip.members(), MAX_REMEMBERED);
     if alive.is_empty() || alive == *remembered {
         return;
     }

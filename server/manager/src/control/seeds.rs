@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 use krakend_gossip::Role;
 use tokio::task::JoinHandle;
 
-use crate::app::App;
+use super::Control;
 
 /// Between two look-ups of the managers' names.
 const EVERY: Duration = Duration::from_secs(3);
@@ -16,19 +16,19 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    pub fn look(&mut self, app: &App) {
-        let me = app.group.identity().manager_id;
-        let mut known = app.gossip.members().into_iter();
+    pub fn look(&mut self, control: &Control) {
+        let me = control.group.identity().manager_id;
+        let mut known = control.gossip.members().into_iter();
         if known.any(|it| it.role == Role::Manager && it.id != me && it.state.is_active()) {
             return;
         }
-        let members = app.group.status().members.into_iter();
+        let members = control.group.status().members.into_iter();
         let others = members.filter(|it| it.id != me);
         let others: Vec<String> = others.map(|it| it.node.node_address).collect();
         if others.is_empty() {
             return;
         }
-        let gossip = app.gossip.clone();
+        let gossip = control.gossip.clone();
         self.begin(Instant::now(), async move {
             let mut seeds = Vec::new();
             for address in others {

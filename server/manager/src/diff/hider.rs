@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use krakend_gateway::secrets::{hide_in_json, placeholder};
+use krakend_redact::{hide_in_json, placeholder};
 use serde_json::Value;
 
 /// Hides secrets in two documents so that one can still see where they differ: equal values get equal numbers.

@@ -15,13 +15,14 @@ use std::{
 };
 
 use anyhow::Context;
+use krakend_raft::GroupHandle;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
     sync::Semaphore,
 };
+use tokio_util::sync::CancellationToken;
 
-use crate::app::App;
 use message::{MAX_QUESTION, Question, malformed};
 
 /// TCP connections at a time.
@@ -48,13 +49,16 @@ pub async fn bind(listen: &str) -> std::io::Result<Listeners> {
 }
 
 /// Answers until the manager stops.
-pub async fn serve(app: App, listeners: Listeners) -> anyhow::Result<()> {
-    let stop = app.stop.clone();
+pub async fn serve(
+    group: GroupHandle,
+    listeners: Listeners,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
     let turns = Arc::new(AtomicUsize::new(0));
     let serving = async {
         tokio::select! {
-            ended = serve_udp(&app, &listeners.udp, &turns) => ended,
-            ended = serve_tcp(&app, &listeners.tcp, &turns) => ended,
+            ended = serve_udp(&group, &listeners.udp, &turns) => ended,
+            ended = serve_tcp(&group, &listeners.tcp, &turns, &stop) => ended,
         }
     };
     tokio::select! {
@@ -63,12 +67,16 @@ pub async fn serve(app: App, listeners: Listeners) -> anyhow::Result<()> {
     }
 }
 
-async fn serve_udp(app: &App, socket: &UdpSocket, turns: &AtomicUsize) -> anyhow::Result<()> {
+async fn serve_udp(
+    group: &GroupHandle,
+    socket: &UdpSocket,
+    turns: &AtomicUsize,
+) -> anyhow::Result<()> {
     let mut buffer = [0; MAX_QUESTION];
     loop {
         match socket.recv_from(&mut buffer).await {
             Ok((length, from)) => {
-                if let Some(answer) = answer(app, &buffer[..length], turns, MAX_UDP) {
+                if let Some(answer) = answer(group, &buffer[..length], turns, MAX_UDP) {
                     // One that is lost is asked for again.
                     let _ = socket.send_to(&answer, from).await;
                 }
@@ -83,9 +91,10 @@ async fn serve_udp(app: &App, socket: &UdpSocket, turns: &AtomicUsize) -> anyhow
 }
 
 async fn serve_tcp(
-    app: &App,
+    group: &GroupHandle,
     listener: &TcpListener,
     turns: &Arc<AtomicUsize>,
+    stop: &CancellationToken,
 ) -> anyhow::Result<()> {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
@@ -96,9 +105,9 @@ async fn serve_tcp(
             .context("DNS over TCP")?;
         match listener.accept().await {
             Ok((stream, _)) => {
-                let (app, turns) = (app.clone(), turns.clone());
+                let (group, turns, stop) = (group.clone(), turns.clone(), stop.clone());
                 tokio::spawn(async move {
-                    if let Err(error) = converse(&app, stream, &turns).await {
+                    if let Err(error) = converse(&group, stream, &turns, &stop).await {
                         tracing::debug!("a connection for DNS ended: {error}");
                     }
                     drop(place);
@@ -113,7 +122,12 @@ async fn serve_tcp(
 }
 
 /// Questions one after the other, each with its length before it (RFC 7766).
-async fn converse(app: &App, mut stream: TcpStream, turns: &AtomicUsize) -> std::io::Result<()> {
+async fn converse(
+    group: &GroupHandle,
+    mut stream: TcpStream,
+    turns: &AtomicUsize,
+    stop: &CancellationToken,
+) -> std::io::Result<()> {
     let mut buffer = [0; MAX_QUESTION];
     loop {
         let reading = async {
@@ -124,9 +138,9 @@ async fn converse(app: &App, mut stream: TcpStream, turns: &AtomicUsize) -> std:
         };
         let length = tokio::select! {
             length = tokio::time::timeout(IDLE, reading) => length??,
-            () = app.stop.cancelled() => return Ok(()),
+            () = stop.cancelled() => return Ok(()),
         };
-        let Some(answer) = answer(app, &buffer[..length], turns, MAX_ANSWER) else {
+        let Some(answer) = answer(group, &buffer[..length], turns, MAX_ANSWER) else {
             return Ok(());
         };
         let mut out = (answer.len() as u16).to_be_bytes().to_vec();
@@ -135,12 +149,12 @@ async fn converse(app: &App, mut stream: TcpStream, turns: &AtomicUsize) -> std:
     }
 }
 
-fn answer(app: &App, bytes: &[u8], turns: &AtomicUsize, most: usize) -> Option<Vec<u8>> {
+fn answer(group: &GroupHandle, bytes: &[u8], turns: &AtomicUsize, most: usize) -> Option<Vec<u8>> {
     let Ok(question) = Question::read(bytes) else {
         return malformed(bytes);
     };
     let turn = turns.fetch_add(1, Ordering::Relaxed);
-    let view = app.group.stale();
+    let view = group.stale();
     // It wraps round, as serials do (RFC 1982).
     let answer = zone::answer(&view.state, view.applied_index as u32, &question, turn);
     let limit = match most {

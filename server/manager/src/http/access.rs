@@ -15,10 +15,9 @@ use sha2::Digest as _;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    cookie, deadline, ended::Ended, forwarded, problem::Failure, read, signed_out::SessionName,
-    stall::Peer,
+    Api, cookie, deadline, forwarded, problem::Failure, read, signed_out::SessionName, stall::Peer,
 };
-use crate::{app::App, clock};
+use crate::{clock, trust::Ended};
 
 /// To whom a token is said to open nothing.
 const UNKNOWN: u16 = StatusCode::UNAUTHORIZED.as_u16();
@@ -59,14 +58,14 @@ pub struct Origin {
     pub guest: Option<Arc<Guest>>,
 }
 
-impl FromRequestParts<App> for Origin {
+impl FromRequestParts<Arc<Api>> for Origin {
     type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Infallible> {
         let peer = parts.extensions.get::<ConnectInfo<Peer>>();
         let guest = peer.and_then(|peer| peer.0.guest.clone());
         let peer = peer.map(|peer| peer.0.address.ip());
-        let trusted = &app.settings.trusted_proxies;
+        let trusted = &api.settings.trusted_proxies;
         Ok(Self {
             address: peer.map(|peer| forwarded::client(peer, &parts.headers, trusted)),
             web: false,
@@ -86,7 +85,7 @@ pub struct Admin(pub Caller);
 
 impl Caller {
     pub async fn of(
-        app: &App,
+        api: &Api,
         headers: &HeaderMap,
         method: &Method,
         origin: Origin,
@@ -95,12 +94,12 @@ impl Caller {
         if let Some(token) = bearer(headers) {
             // What is compared is a digest, so timing tells nothing of the token.
             let sha256 = Digest(sha2::Sha256::digest(token.trim().as_bytes()).into());
-            return Self::of_digest(app, &sha256, origin, until)
+            return Self::of_digest(api, &sha256, origin, until)
                 .await?
-                .begin(app);
+                .begin(api);
         }
-        if let Some(session) = cookie::shown(app, headers) {
-            let caller = Self::of_session(app, &session, origin, until).await?;
+        if let Some(session) = cookie::shown(api, headers) {
+            let caller = Self::of_session(api, &session, origin, until).await?;
             // Another site can make a browser send the cookie, but not this header.
             if !method.is_safe() && !headers.contains_key("x-requested-with") {
                 return Err(Failure::new(
@@ -109,7 +108,7 @@ impl Caller {
                     "a write with the browser's session needs the header X-Requested-With",
                 ));
             }
-            return caller.begin(app);
+            return caller.begin(api);
         }
         Err(Failure::new(
             StatusCode::UNAUTHORIZED,
@@ -121,19 +120,19 @@ impl Caller {
     /// Who shows the token with this SHA-256. One that this manager does not know is judged by the group's newest state: it may
     /// have been made a moment ago, by another manager.
     pub async fn of_digest(
-        app: &App,
+        api: &Api,
         sha256: &Digest,
         origin: Origin,
         until: Instant,
     ) -> Result<Self, Failure> {
-        let limits = &app.http.limits;
-        if let Some(caller) = Self::known(app, sha256, &origin)? {
+        let limits = &api.shared.limits;
+        if let Some(caller) = Self::known(api, sha256, &origin)? {
             limits.look(origin.address, Some(caller.id), Instant::now())?;
             return Ok(caller);
         }
         // Before anybody is asked: strangers are not to make the leader work.
         limits.look(origin.address, None, Instant::now())?;
-        let judged = Self::newest(app, sha256, &origin, until).await;
+        let judged = Self::newest(api, sha256, &origin, until).await;
         let was_guess = matches!(&judged, Err(failure) if failure.0.status == UNKNOWN);
         if !was_guess {
             let id = judged.as_ref().ok().map(|caller| caller.id);
@@ -144,7 +143,7 @@ impl Caller {
 
     /// Who shows a browser's session, which only a manager of the group can have made.
     pub async fn of_session(
-        app: &App,
+        api: &Api,
         session: &cookie::Shown,
         origin: Origin,
         until: Instant,
@@ -155,15 +154,15 @@ impl Caller {
         };
         let sha256 = &session.sha256;
         let name = session.name();
-        if app
+        if api
             .group
-            .look(|state| app.http.signed_out.has(state, &name))
+            .look(|state| api.shared.signed_out.has(state, &name))
         {
             return Err(signed_out());
         }
-        let caller = match Self::known(app, sha256, &origin)? {
+        let caller = match Self::known(api, sha256, &origin)? {
             Some(caller) => caller,
-            None => Self::newest(app, sha256, &origin, until).await?,
+            None => Self::newest(api, sha256, &origin, until).await?,
         };
         Ok(Self {
             expires_ms: Some(session.expires_s * 1000),
@@ -173,11 +172,11 @@ impl Caller {
     }
 
     /// As far as this manager knows the token.
-    fn known(app: &App, sha256: &Digest, origin: &Origin) -> Result<Option<Self>, Failure> {
-        app.group.look(|state| {
+    fn known(api: &Api, sha256: &Digest, origin: &Origin) -> Result<Option<Self>, Failure> {
+        api.group.look(|state| {
             let found = state.authenticate(sha256, clock::decide_ms(state));
             if found.is_none() && state.meta().group_id.is_none() {
-                let why = app.group.waits_for();
+                let why = api.group.waits_for();
                 let why = why.map_or(String::new(), |why| format!(": {why}"));
                 return Err(Failure::new(
                     StatusCode::SERVICE_UNAVAILABLE,
@@ -195,21 +194,21 @@ impl Caller {
     /// Who shows a token that this manager does not know, as the group knows it now. Whoever comes while the group is being
     /// asked shares the next question, so however many ask, the leader hears of one at a time.
     async fn newest(
-        app: &App,
+        api: &Api,
         sha256: &Digest,
         origin: &Origin,
         until: Instant,
     ) -> Result<Self, Failure> {
-        let ended = || Ended::of(&app.group.stale().state, &app.trust.ring(), sha256);
+        let ended = || Ended::of(&api.group.stale().state, &api.trust.ring(), sha256);
         let known = ended();
         if known != Ended::Unknown {
             return Err(refused(known));
         }
-        let place = app.http.judging.enter();
+        let place = api.shared.judging.enter();
         let _place = place.ok_or_else(|| unjudged("too many others wait for its answer"))?;
-        let asked = read::linearizable(app, until).await;
+        let asked = read::linearizable(api, until).await;
         asked.map_err(|failure| unjudged(&failure.0.detail))?;
-        Self::known(app, sha256, origin)?.ok_or_else(|| refused(ended()))
+        Self::known(api, sha256, origin)?.ok_or_else(|| refused(ended()))
     }
 
     pub fn new(
@@ -232,12 +231,12 @@ impl Caller {
     }
 
     /// Its request begins, unless its token has reached a limit.
-    fn begin(mut self, app: &App) -> Result<Self, Failure> {
+    fn begin(mut self, api: &Api) -> Result<Self, Failure> {
         if let Some(guest) = &self.origin.guest {
             guest.is_known();
         }
         if let Some(scope) = &self.scope {
-            self.place = app.http.limits.begin(self.id, scope, Instant::now())?;
+            self.place = api.shared.limits.begin(self.id, scope, Instant::now())?;
         }
         Ok(self)
     }
@@ -325,10 +324,10 @@ impl Caller {
     }
 
     /// Whether the token still stands, and the browser's session.
-    pub fn is_valid(&self, app: &App, state: &ClusterState) -> bool {
+    pub fn is_valid(&self, api: &Api, state: &ClusterState) -> bool {
         let now_ms = clock::decide_ms(state);
         let expired = self.expires_ms.is_some_and(|expires| now_ms >= expires);
-        let is_over = |session| app.http.signed_out.has(state, session);
+        let is_over = |session| api.shared.signed_out.has(state, session);
         state.token(self.id).is_some() && !expired && !self.session.as_ref().is_some_and(is_over)
     }
 
@@ -388,12 +387,15 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
 
 macro_rules! extractor {
     ($name:ident, $role:expr) => {
-        impl FromRequestParts<App> for $name {
+        impl FromRequestParts<Arc<Api>> for $name {
             type Rejection = Failure;
 
-            async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Failure> {
-                let Ok(origin) = Origin::from_request_parts(parts, app).await;
-                Caller::of(app, &parts.headers, &parts.method, origin)
+            async fn from_request_parts(
+                parts: &mut Parts,
+                api: &Arc<Api>,
+            ) -> Result<Self, Failure> {
+                let Ok(origin) = Origin::from_request_parts(parts, api).await;
+                Caller::of(api, &parts.headers, &parts.method, origin)
                     .await?
                     .at_least($role)
                     .map($name)

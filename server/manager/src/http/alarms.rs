@@ -5,7 +5,8 @@ use krakend_domain::{ClusterState, NodeState};
 use krakend_raft::AlarmKind;
 use uuid::Uuid;
 
-use crate::{app::App, clock, measure};
+use super::Api;
+use crate::{clock, measure};
 
 /// One of those whose alarms are told.
 struct Manager {
@@ -15,8 +16,8 @@ struct Manager {
 }
 
 /// What each manager says is wrong with it, whoever of them is asked.
-pub fn of_managers(app: &App) -> Vec<api::Alarm> {
-    let members = app.group.status().members.into_iter();
+pub fn of_managers(api: &Api) -> Vec<api::Alarm> {
+    let members = api.group.status().members.into_iter();
     let mut managers: Vec<_> = members
         .map(|it| Manager {
             name: it.node.name,
@@ -24,17 +25,17 @@ pub fn of_managers(app: &App) -> Vec<api::Alarm> {
             voter: it.voter,
         })
         .collect();
-    let me = app.group.identity().manager_id;
+    let me = api.group.identity().manager_id;
     // One that waits for its place is no member yet, and says so here.
     if !managers.iter().any(|it| it.id == me) {
         managers.push(Manager {
-            name: app.settings.name.clone(),
+            name: api.settings.name.clone(),
             id: me,
             voter: false,
         });
     }
     managers.sort_by(|a, b| a.name.cmp(&b.name));
-    named(&managers, &measure::alarms(app))
+    named(&managers, &measure::alarms(&api.measure))
 }
 
 /// By the managers' names, unless it is about nodes. Who is none of them is not told of.
@@ -136,8 +137,8 @@ pub fn of_drift(state: &ClusterState) -> Option<api::Alarm> {
 }
 
 /// Why this manager must not be asked at the moment, if so.
-pub fn not_ready(app: &App) -> Option<String> {
-    let mut alarms = app.group.alarms().into_iter();
+pub fn not_ready(api: &Api) -> Option<String> {
+    let mut alarms = api.group.alarms().into_iter();
     alarms
         .find(|alarm| {
             matches!(

@@ -1,6 +1,6 @@
 //! The dashboard, embedded when it was built.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{
     extract::State,
@@ -9,8 +9,7 @@ use axum::{
 };
 use rust_embed::RustEmbed;
 
-use super::{SECURITY_POLICY, compression::accepts_gzip, problem::Failure};
-use crate::app::App;
+use super::{Api, SECURITY_POLICY, compression::accepts_gzip, problem::Failure};
 
 #[derive(RustEmbed)]
 #[folder = "$CARGO_MANIFEST_DIR/../../web/dist"]
@@ -19,10 +18,10 @@ struct Dashboard;
 
 const NOT_BUILT: &str = "The dashboard was not built into this program: run `cargo xtask web`, then build it again. The API is under /v1.\n";
 
-pub async fn serve(State(app): State<App>, uri: Uri, headers: HeaderMap) -> Response {
+pub async fn serve(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMap) -> Response {
     let mut response = file(&uri, &headers);
     if !uri.path().contains('.')
-        && let Some(policy) = policy(&app)
+        && let Some(policy) = policy(&api)
     {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
@@ -31,12 +30,12 @@ pub async fn serve(State(app): State<App>, uri: Uri, headers: HeaderMap) -> Resp
 }
 
 /// The page may ask the group's other managers whether they are there, and follows to one when its own is gone.
-fn policy(app: &App) -> Option<HeaderValue> {
-    let scheme = match app.settings.https.is_on() {
+fn policy(api: &Api) -> Option<HeaderValue> {
+    let scheme = match api.settings.https.is_on() {
         true => "https",
         false => "http",
     };
-    let members = app.group.status().members.into_iter();
+    let members = api.group.status().members.into_iter();
     let sources = members.filter_map(|member| source(scheme, &member.node.http_address));
     let sources: BTreeSet<_> = sources.collect();
     let sources: String = sources.into_iter().collect();

@@ -15,6 +15,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
+    Api,
     access::Operator,
     openapi::common,
     present,
@@ -22,10 +23,7 @@ use super::{
     read::{Read, answer, view},
     threads::blocking,
 };
-use crate::{
-    app::App,
-    clock::{self, parse_rfc3339, rfc3339},
-};
+use crate::clock::{self, parse_rfc3339, rfc3339};
 
 const MAX_PAGE: usize = 1_000;
 
@@ -135,14 +133,14 @@ fn has(record: &AuditRecord, text: &str) -> bool {
     security(("bearer" = ["operator"])),
 )]
 pub async fn list(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Query(query): Query<AuditQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
     let filter = Filter::of(&query)?;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_PAGE);
-    let view = view(&app, &read, &[Topic::Audit]).await?;
+    let view = view(&api, &read, &[Topic::Audit]).await?;
     let state = &view.state;
     let before = query.cursor.unwrap_or(u64::MAX);
     let searched = state.clone();
@@ -182,13 +180,13 @@ pub async fn list(
     security(("bearer" = ["operator"])),
 )]
 pub async fn export(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Query(query): Query<AuditQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
     let filter = Filter::of(&query)?;
-    let view = view(&app, &read, &[Topic::Audit]).await?;
+    let view = view(&api, &read, &[Topic::Audit]).await?;
     let state = view.state;
     let after = query.cursor.map_or(0, |cursor| cursor.saturating_add(1));
     let filter = Arc::new(filter);
@@ -243,11 +241,11 @@ fn piece(state: &ClusterState, filter: &Filter, from: u64) -> (Vec<u8>, Option<u
     security(("bearer" = ["operator"])),
 )]
 pub async fn verify(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Audit]).await?;
+    let view = view(&api, &read, &[Topic::Audit]).await?;
     let state = view.state.clone();
     let verified = blocking(move || state.audit_verify()).await?;
     let state = &view.state;

@@ -1,5 +1,7 @@
 //! What time it is for the group, whose clock says otherwise, and the operator's word on it.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     extract::State,
@@ -11,6 +13,7 @@ use krakend_domain::{Applied, ClusterState, Command, ManagerId, Topic, span};
 use krakend_raft::StateView;
 
 use super::{
+    Api,
     access::{Admin, Caller, Viewer},
     known::{Known, known},
     openapi::common,
@@ -18,10 +21,7 @@ use super::{
     read::{Read, answer, view},
     write,
 };
-use crate::{
-    app::App,
-    clock::{self, rfc3339},
-};
+use crate::clock::{self, rfc3339};
 
 /// A clock that is behind the state's time by more is told of: nothing runs out before it has caught up.
 const BEHIND_MS: u64 = 60_000;
@@ -36,19 +36,19 @@ const BEHIND_MS: u64 = 60_000;
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
     let topics = [Topic::Clock, Topic::Managers];
-    let view = view(&app, &read, &topics).await?;
-    let body = clocks(&app, &view, &known(&app).await);
+    let view = view(&api, &read, &topics).await?;
+    let body = clocks(&api, &view, &known(&api).await);
     Ok(answer(&view, body))
 }
 
-fn clocks(app: &App, view: &StateView, known: &Known) -> api::Clock {
-    let status = app.group.clocks();
-    let me = app.group.identity().manager_id;
+fn clocks(api: &Api, view: &StateView, known: &Known) -> api::Clock {
+    let status = api.group.clocks();
+    let me = api.group.identity().manager_id;
     let manager = |id: ManagerId, name: &str| {
         let reading = known.clocks.get(&id);
         api::ManagerClock {
@@ -62,7 +62,7 @@ fn clocks(app: &App, view: &StateView, known: &Known) -> api::Clock {
             off: view.state.clocks_off().contains_key(&id),
         }
     };
-    let members = app.group.status().members;
+    let members = api.group.status().members;
     let mut managers: Vec<_> = members
         .iter()
         .map(|member| manager(member.id, &member.node.name))
@@ -97,13 +97,13 @@ fn name(state: &ClusterState, id: ManagerId) -> String {
     security(("bearer" = ["admin"])),
 )]
 pub async fn confirm(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let by = caller.name.clone();
     let command = Command::ConfirmClock { by };
-    set(&app, &caller, &headers, b"POST clock confirm", command).await
+    set(&api, &caller, &headers, b"POST clock confirm", command).await
 }
 
 /// Set the group's time to the leader's clock, also back
@@ -116,23 +116,23 @@ pub async fn confirm(
     security(("bearer" = ["admin"])),
 )]
 pub async fn reset(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let by = caller.name.clone();
     let command = Command::ResetClock { by };
-    set(&app, &caller, &headers, b"POST clock reset", command).await
+    set(&api, &caller, &headers, b"POST clock reset", command).await
 }
 
 async fn set(
-    app: &App,
+    api: &Api,
     caller: &Caller,
     headers: &HeaderMap,
     request: &[u8],
     command: Command,
 ) -> Result<Response, Failure> {
-    let written = write::propose(app, caller, headers, &[request], command).await?;
+    let written = write::propose(api, caller, headers, &[request], command).await?;
     match written.applied {
         Applied::ClockSet { from_ms, to_ms } => {
             let (from, to) = (rfc3339(from_ms), rfc3339(to_ms));
@@ -148,7 +148,7 @@ async fn set(
 }
 
 /// What of the clocks wants an operator.
-pub fn alarms(app: &App, view: &StateView) -> Vec<api::Alarm> {
+pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
     let alarm = |kind: &str, since_ms: u64, message: String| api::Alarm {
         kind: kind.into(),
         message,
@@ -183,7 +183,7 @@ pub fn alarms(app: &App, view: &StateView) -> Vec<api::Alarm> {
     }
     let behind_ms = time_ms.saturating_sub(clock::now_ms());
     if behind_ms > BEHIND_MS {
-        let me = &app.settings.name;
+        let me = &api.settings.name;
         alarms.push(alarm(
             "clock-behind",
             time_ms,

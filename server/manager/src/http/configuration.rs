@@ -1,6 +1,8 @@
 mod judge;
 mod unchanged;
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Bytes,
@@ -16,6 +18,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
+    Api,
     access::{Caller, Operator, Viewer},
     conditional,
     document::{compress, document, without_secrets},
@@ -27,7 +30,8 @@ use super::{
     threads::blocking,
     write::{self, Refused, Written},
 };
-use crate::{app::App, diff};
+use crate::diff;
+
 pub(super) use judge::judged;
 
 /// Largest body that is read; `max_document_bytes` is what is taken, and somewhat less.
@@ -75,14 +79,14 @@ pub struct ListQuery {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     Path(fleet): Path<String>,
     Query(query): Query<ListQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&app, &read, &[Topic::Versions]).await?;
+    let view = view(&api, &read, &[Topic::Versions]).await?;
     existing(&view.state, &fleet)?;
     let limit = query.limit.unwrap_or(100).clamp(1, 1_000);
     let before = query.cursor.unwrap_or(u64::MAX);
@@ -125,13 +129,13 @@ pub async fn list(
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(caller): Viewer,
     Path((fleet, number)): Path<(String, u64)>,
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&app, &read, &[Topic::Versions, Topic::Nodes]).await?;
+    let view = view(&api, &read, &[Topic::Versions, Topic::Nodes]).await?;
     let version = view
         .state
         .version(&fleet, number)
@@ -164,7 +168,7 @@ pub async fn show(
     security(("bearer" = ["operator"])),
 )]
 pub async fn check(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Path(fleet): Path<String>,
     Query(query): Query<findings::CheckQuery>,
@@ -172,8 +176,8 @@ pub async fn check(
     body: Bytes,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    within_limit(&app, &body)?;
-    let (report, _) = judged(&app, &fleet, &headers, &body).await?;
+    within_limit(&api, &body)?;
+    let (report, _) = judged(&api, &fleet, &headers, &body).await?;
     Ok(findings::answer(&report, &query))
 }
 
@@ -199,7 +203,7 @@ pub async fn check(
     security(("bearer" = ["operator"])),
 )]
 pub async fn publish(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(fleet): Path<String>,
     Query(query): Query<PublishQuery>,
@@ -208,7 +212,7 @@ pub async fn publish(
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
     let parent = precondition(&headers)?;
-    within_limit(&app, &body)?;
+    within_limit(&api, &body)?;
     if query.message.chars().count() > MAX_TEXT {
         return Err(Failure::bad_request(
             "message-too-long",
@@ -223,10 +227,10 @@ pub async fn publish(
         query.message.as_bytes(),
         &body,
     ];
-    let (report, digest) = match judged(&app, &fleet, &headers, &body).await {
+    let (report, digest) = match judged(&api, &fleet, &headers, &body).await {
         Ok(judged) => judged,
         // The fleet may have become stricter since the first attempt of this request.
-        Err(failure) => match Box::pin(write::first(&app, &caller, &headers, &request)).await {
+        Err(failure) => match Box::pin(write::first(&api, &caller, &headers, &request)).await {
             Some(first) => return published(&fleet, &first?, api::Checked::default()),
             None => return Err(failure),
         },
@@ -241,12 +245,12 @@ pub async fn publish(
         message: query.message.clone(),
     };
     let asked = (&caller, &headers, &request[..]);
-    submit(&app, asked, publication, findings::told(&report)).await
+    submit(&api, asked, publication, findings::told(&report)).await
 }
 
 /// Proposes a publication, in pieces where it is large.
 pub(super) async fn submit(
-    app: &App,
+    api: &Api,
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
     publication: Publication,
     warnings: api::Checked,
@@ -257,29 +261,29 @@ pub(super) async fn submit(
         let newest = state.newest_version(&fleet);
         newest.is_some_and(|newest| newest.digest == digest)
     };
-    if parent == Some(digest) || app.group.look(is_newest) {
+    if parent == Some(digest) || api.group.look(is_newest) {
         let asked = (caller, headers, request);
-        let unchanged = Box::pin(unchanged::answer(app, asked, &publication, &warnings));
+        let unchanged = Box::pin(unchanged::answer(api, asked, &publication, &warnings));
         if let Some(answer) = unchanged.await? {
             return Ok(answer);
         }
     }
-    let prepared = large::prepare(app, publication).await?;
+    let prepared = large::prepare(api, publication).await?;
     let upload = prepared.upload();
-    let written = write::submit(app, caller, headers, request, prepared.command).await;
+    let written = write::submit(api, caller, headers, request, prepared.command).await;
     // Also after a success: a repeated request is answered without using its pieces.
-    large::discard(app, upload).await;
+    large::discard(api, upload).await;
     match written {
         Ok(written) => published(&fleet, &written, warnings),
         // Somebody published the same at the same time.
         Err(Refused::Rejected(Rejected::StaleParent {
             current: Some((number, newest)),
         })) if newest == digest => {
-            let index = app.group.stale().applied_index;
+            let index = api.group.stale().applied_index;
             Ok(unchanged::told(&fleet, (number, digest), index, warnings))
         }
         Err(Refused::Rejected(rejected)) => {
-            let state = app.group.stale().state;
+            let state = api.group.stale().state;
             // Two large documents are compared.
             let explain = move || explain_stale(&state, &fleet, parent, rejected);
             Err(blocking(explain).await?)
@@ -362,8 +366,8 @@ pub(super) fn if_match(headers: &HeaderMap) -> Result<Option<Digest>, Failure> {
     digest.map_err(|error: krakend_domain::DigestError| wrong(format!("If-Match {etag}: {error}")))
 }
 
-pub(super) fn within_limit(app: &App, body: &[u8]) -> Result<(), Failure> {
-    let limit = app.settings.max_document_bytes;
+pub(super) fn within_limit(api: &Api, body: &[u8]) -> Result<(), Failure> {
+    let limit = api.settings.max_document_bytes;
     if body.len() <= limit {
         return Ok(());
     }

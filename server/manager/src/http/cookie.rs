@@ -1,6 +1,9 @@
 //! The browser's session: a token exchanged for a cookie that scripts cannot read.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     Json,
@@ -16,6 +19,7 @@ use krakend_domain::Digest;
 use sha2::{Digest as _, Sha256};
 
 use super::{
+    Api,
     access::{self, Caller, Origin, Viewer, unjudged},
     deadline, present,
     problem::Failure,
@@ -24,7 +28,6 @@ use super::{
     ticket, write,
 };
 use crate::{
-    app::App,
     clock,
     trust::{Held, Ring},
 };
@@ -56,7 +59,7 @@ pub async fn current(Viewer(caller): Viewer) -> Json<Session> {
     responses((status = 200, body = krakend_api::Session), (status = 401), (status = 429), (status = 503)),
 )]
 pub async fn begin(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     origin: Origin,
     headers: HeaderMap,
     body: Bytes,
@@ -68,13 +71,13 @@ pub async fn begin(
         )
     })?;
     let text = login.token.trim();
-    let ring = app.trust.ring();
+    let ring = api.trust.ring();
     let until = deadline::before_all_steps(&headers);
-    let now_s = app.group.look(clock::decide_ms) / 1000;
+    let now_s = api.group.look(clock::decide_ms) / 1000;
     // What is no ticket is taken for a token, so a wrong one counts as a guess.
     let followed = match ticket::is_one(&ring, text) {
         false => None,
-        true => read::find(&app, until, |state| {
+        true => read::find(&api, until, |state| {
             ticket::redeem(&ring, state, text, clock::decide_ms(state))
         })
         .await
@@ -82,19 +85,19 @@ pub async fn begin(
     };
     let (sha256, expires_s) = followed.unwrap_or_else(|| {
         let sha256 = Digest(Sha256::digest(text.as_bytes()).into());
-        (sha256, app.http.signed_out.new_end(now_s + LIFETIME_S))
+        (sha256, api.shared.signed_out.new_end(now_s + LIFETIME_S))
     });
     let name = SessionName::new(&sha256, expires_s);
-    if app
+    if api
         .group
-        .look(|state| app.http.signed_out.has(state, &name))
+        .look(|state| api.shared.signed_out.has(state, &name))
     {
         return Err(access::signed_out());
     }
-    let caller = Caller::of_digest(&app, &sha256, origin, until).await?;
-    told(&app, &caller, &headers).await;
+    let caller = Caller::of_digest(&api, &sha256, origin, until).await?;
+    told(&api, &caller, &headers).await;
     let value = seal(&ring, PURPOSE, &format!("{sha256}-{expires_s}"));
-    let (left_s, secure) = (expires_s - now_s, secure(&app, &headers));
+    let (left_s, secure) = (expires_s - now_s, secure(&api, &headers));
     let cookie =
         format!("{NAME}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={left_s}{secure}");
     Ok((
@@ -112,26 +115,26 @@ pub async fn begin(
     operation_id = "delete_session",
     responses((status = 204)),
 )]
-pub async fn end(State(app): State<App>, origin: Origin, headers: HeaderMap) -> Response {
-    if let Some(session) = shown(&app, &headers) {
-        over(&app, &session, origin, &headers).await;
+pub async fn end(State(api): State<Arc<Api>>, origin: Origin, headers: HeaderMap) -> Response {
+    if let Some(session) = shown(&api, &headers) {
+        over(&api, &session, origin, &headers).await;
     }
-    let secure = secure(&app, &headers);
+    let secure = secure(&api, &headers);
     let cookie = format!("{NAME}=; HttpOnly; SameSite=Strict; Path=/; Max-Age=0{secure}");
     (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
 }
 
-async fn over(app: &App, session: &Shown, origin: Origin, headers: &HeaderMap) {
+async fn over(api: &Api, session: &Shown, origin: Origin, headers: &HeaderMap) {
     let name = session.name();
     let until = Instant::now() + TOLD_WITHIN;
     // Of one that is over already nothing is left to be written.
-    let caller = Caller::of_session(app, session, origin, until).await;
-    let now_ms = app.group.look(clock::decide_ms);
-    app.http.signed_out.end(name.clone(), now_ms);
+    let caller = Caller::of_session(api, session, origin, until).await;
+    let now_ms = api.group.look(clock::decide_ms);
+    api.shared.signed_out.end(name.clone(), now_ms);
     let Ok(caller) = caller else { return };
     let after = Some(name.as_str().to_owned());
     let what = (signed_out::ACTION, caller.name.clone(), after);
-    let noted = tokio::time::timeout(TOLD_WITHIN, write::note(app, &caller, headers, what));
+    let noted = tokio::time::timeout(TOLD_WITHIN, write::note(api, &caller, headers, what));
     if !matches!(noted.await, Ok(Ok(()))) {
         tracing::warn!(
             "the group could not write that a session of {} was ended, so other managers take its cookie until it runs out",
@@ -141,19 +144,19 @@ async fn over(app: &App, session: &Shown, origin: Origin, headers: &HeaderMap) {
 }
 
 /// Puts a login into the audit trail. Where the group cannot write, people must get in all the same.
-async fn told(app: &App, caller: &Caller, headers: &HeaderMap) {
+async fn told(api: &Api, caller: &Caller, headers: &HeaderMap) {
     let what = ("log-in", caller.name.clone(), None);
-    let noted = tokio::time::timeout(TOLD_WITHIN, write::note(app, caller, headers, what));
+    let noted = tokio::time::timeout(TOLD_WITHIN, write::note(api, caller, headers, what));
     if !matches!(noted.await, Ok(Ok(()))) {
         tracing::warn!("the login with {} is not in the audit trail", caller.name);
     }
 }
 
 /// Over HTTPS the browser is not to send it otherwise; a proxy in front that speaks HTTPS says so.
-fn secure(app: &App, headers: &HeaderMap) -> &'static str {
+fn secure(api: &Api, headers: &HeaderMap) -> &'static str {
     let proxied = headers.get("x-forwarded-proto");
     let proxied = proxied.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"https"));
-    match app.settings.https.is_on() || proxied {
+    match api.settings.https.is_on() || proxied {
         true => "; Secure",
         false => "",
     }
@@ -173,20 +176,20 @@ impl Shown {
 }
 
 /// `None` where there is no cookie that a manager of the group has made, or its session is over.
-pub fn shown(app: &App, headers: &HeaderMap) -> Option<Shown> {
+pub fn shown(api: &Api, headers: &HeaderMap) -> Option<Shown> {
     let value = headers
         .get_all(header::COOKIE)
         .iter()
         .filter_map(|line| line.to_str().ok())
         .flat_map(|line| line.split(';'))
         .find_map(|pair| pair.trim().strip_prefix(NAME)?.strip_prefix('='))?;
-    let ring = app.trust.ring();
+    let ring = api.trust.ring();
     let (sha256, expires_s) = open(&ring, PURPOSE, value)?.split_once('-')?;
     let session = Shown {
         sha256: sha256.parse().ok()?,
         expires_s: expires_s.parse().ok()?,
     };
-    let now_ms = app.group.look(clock::decide_ms);
+    let now_ms = api.group.look(clock::decide_ms);
     (now_ms / 1000 < session.expires_s).then_some(session)
 }
 

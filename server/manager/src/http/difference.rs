@@ -1,5 +1,7 @@
 //! Versions against each other and against a document, an old version published again, and a version's document.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Bytes,
@@ -14,6 +16,7 @@ use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
+    Api,
     access::{Operator, Viewer},
     conditional,
     configuration::{self, MAX_TEXT, existing, fleet_name, judged, within_limit},
@@ -27,7 +30,7 @@ use super::{
     tokens::parse,
     write,
 };
-use crate::{app::App, diff};
+use crate::diff;
 
 /// Which versions; 0 is the empty document before the first.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -65,14 +68,14 @@ enum Secrets {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn between(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(caller): Viewer,
     Path(fleet): Path<String>,
     Query(query): Query<DiffQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&app, &read, &[Topic::Versions]).await?;
+    let view = view(&api, &read, &[Topic::Versions]).await?;
     let newest = newest(&view.state, &fleet)?;
     let to = query.to.unwrap_or(newest);
     let from = query.from.unwrap_or(to.saturating_sub(1));
@@ -102,7 +105,7 @@ pub async fn between(
     security(("bearer" = ["operator"])),
 )]
 pub async fn against(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Path(fleet): Path<String>,
     Query(query): Query<DiffQuery>,
@@ -116,11 +119,11 @@ pub async fn against(
             "`to` is the document in the body here: leave it out",
         ));
     }
-    within_limit(&app, &body)?;
-    judged(&app, &fleet, &headers, &body).await?;
+    within_limit(&api, &body)?;
+    judged(&api, &fleet, &headers, &body).await?;
     let new: Value = serde_json::from_slice(&body)
         .map_err(|error| Failure::bad_request("malformed", error.to_string()))?;
-    let view = linearizable(&app, deadline(&headers)?).await?;
+    let view = linearizable(&api, deadline(&headers)?).await?;
     let from = match query.from {
         Some(from) => from,
         None => newest(&view.state, &fleet)?,
@@ -198,7 +201,7 @@ fn version<'a>(
     security(("bearer" = ["operator"])),
 )]
 pub async fn rollback(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(fleet): Path<String>,
     headers: HeaderMap,
@@ -213,11 +216,11 @@ pub async fn rollback(
         ));
     }
     let request: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
-    let prepared = prepare_rollback(&app, &fleet, &headers, &caller.name, &asked).await;
+    let prepared = prepare_rollback(&api, &fleet, &headers, &caller.name, &asked).await;
     let (publication, told) = match prepared {
         Ok(prepared) => prepared,
         // It may have been done by the first attempt of this request, and be impossible since.
-        Err(failure) => match Box::pin(write::first(&app, &caller, &headers, &request)).await {
+        Err(failure) => match Box::pin(write::first(&api, &caller, &headers, &request)).await {
             Some(first) => {
                 return configuration::published(&fleet, &first?, api::Checked::default());
             }
@@ -226,17 +229,17 @@ pub async fn rollback(
     };
     let caller = caller.doing("rollback");
     let asked = (&caller, &headers, &request[..]);
-    configuration::submit(&app, asked, publication, told).await
+    configuration::submit(&api, asked, publication, told).await
 }
 
 async fn prepare_rollback(
-    app: &App,
+    api: &Api,
     fleet: &FleetName,
     headers: &HeaderMap,
     author: &str,
     asked: &api::RollbackRequest,
 ) -> Result<(Publication, api::Checked), Failure> {
-    let state = linearizable(app, deadline(headers)?).await?.state;
+    let state = linearizable(api, deadline(headers)?).await?.state;
     let old = version(&state, fleet, asked.to)?;
     let newest = state.newest_version(fleet).map(AsRef::as_ref);
     let parent = parent(headers, asked)?.or(newest.map(|it| it.digest));
@@ -252,7 +255,7 @@ async fn prepare_rollback(
     }
     let text = raw(old)?;
     // What was good once may not be any more: the fleet's gateways are others, or the checks stricter.
-    let (report, digest) = judged(app, fleet, headers, &text).await?;
+    let (report, digest) = judged(api, fleet, headers, &text).await?;
     let publication = Publication {
         fleet: fleet.clone(),
         parent,
@@ -306,13 +309,13 @@ fn parent(headers: &HeaderMap, asked: &api::RollbackRequest) -> Result<Option<Di
     security(("bearer" = ["operator"])),
 )]
 pub async fn export(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Path((fleet, number)): Path<(String, u64)>,
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&app, &read, &[Topic::Versions]).await?;
+    let view = view(&api, &read, &[Topic::Versions]).await?;
     let version = version(&view.state, &fleet, number)?;
     let mut response = raw(version)?.into_response();
     let headers = response.headers_mut();

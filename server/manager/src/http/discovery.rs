@@ -1,6 +1,6 @@
 //! Service discovery for Prometheus (`http_sd_configs`): managers and nodes as they come and go.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use axum::{
     extract::{Query, State},
@@ -8,16 +8,15 @@ use axum::{
 };
 use krakend_domain::{ClusterState, NodeRecord, NodeState, Topic};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema, openapi::Object};
 
 use super::{
+    Api,
     access::Viewer,
     openapi::common,
     problem::Failure,
     read::{Read, answer, view},
 };
-use crate::app::App;
 
 /// Query of the discovery.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -52,7 +51,7 @@ struct Target {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn prometheus(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     Query(query): Query<DiscoveryQuery>,
     read: Read,
@@ -68,10 +67,10 @@ pub async fn prometheus(
             ));
         }
     };
-    let view = view(&app, &read, &[Topic::Nodes, Topic::Managers]).await?;
+    let view = view(&api, &read, &[Topic::Nodes, Topic::Managers]).await?;
     let mut targets = Vec::new();
     if managers {
-        let scheme = app.settings.https.scheme();
+        let scheme = api.settings.https.scheme();
         targets.extend(managers_of(&view.state, scheme));
     }
     if nodes {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use axum::http::StatusCode;
 use krakend_domain::{Digest, VersionRecord};
-use krakend_gateway::secrets::{hide_in_json, placeholder};
+use krakend_redact::{hide_in_json, placeholder};
 use sha2::Digest as _;
 
 use super::{

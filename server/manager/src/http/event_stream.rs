@@ -1,6 +1,6 @@
 //! The event stream as one reader gets it: events, and in between live figures or the place where it resumes.
 
-use std::{convert::Infallible, fmt::Write, time::Duration};
+use std::{convert::Infallible, fmt::Write, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
+    Api,
     access::Caller,
     event_filter::EventFilter,
     events::{gone, is_gone},
@@ -17,7 +18,7 @@ use super::{
     shared::count,
     statistics, ticket,
 };
-use crate::{app::App, clock, measure};
+use crate::{clock, measure};
 
 const LIVE_EVERY: Duration = Duration::from_secs(2);
 /// Without live figures: so that a connection that is gone is noticed at both ends.
@@ -39,14 +40,14 @@ pub struct Reader {
 /// All events of an entry go out in one write; between them, live figures. Nothing is made before the reader has
 /// taken what was made before, so a slow one costs one chunk, and one that takes nothing is hung up on.
 pub fn stream(
-    app: App,
+    api: Arc<Api>,
     reader: Reader,
     mut after: (u64, u32),
     place: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
     async_stream::stream! {
         let _place = place;
-        let mut changes = app.http.watch.receiver(Topic::Events);
+        let mut changes = api.watch.receiver(Topic::Events);
         let mut ticks = tokio::time::interval(match reader.live {
             Some(_) => LIVE_EVERY,
             None => PLACE_EVERY,
@@ -55,7 +56,7 @@ pub fn stream(
         let mut turn = 0_u32;
         loop {
             changes.borrow_and_update();
-            match next(&app, &reader, after) {
+            match next(&api, &reader, after) {
                 Next::Events(chunk, last) => {
                     after = last;
                     if !chunk.is_empty() {
@@ -73,13 +74,13 @@ pub fn stream(
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 _ = ticks.tick() => {
-                    match between(&app, &reader, after, turn).await {
+                    match between(&api, &reader, after, turn).await {
                         Some(messages) => yield Ok(messages),
                         None => return,
                     }
                     turn = turn.wrapping_add(1);
                 }
-                () = app.stop.cancelled() => return,
+                () = api.stop.cancelled() => return,
             }
         }
     }
@@ -94,16 +95,16 @@ enum Next {
 }
 
 /// What a reader gets next. Holds no state on return, so that a slow one keeps none alive.
-fn next(app: &App, reader: &Reader, after: (u64, u32)) -> Next {
+fn next(api: &Api, reader: &Reader, after: (u64, u32)) -> Next {
     // Elsewhere the reader goes on where it was.
-    let Ok(StateView { state, .. }) = read::here(app) else {
+    let Ok(StateView { state, .. }) = read::here(api) else {
         return Next::End;
     };
-    if !reader.caller.is_valid(app, &state) {
+    if !reader.caller.is_valid(api, &state) {
         return Next::End;
     }
     if is_gone(&state, after) {
-        count(&app.http.counters.streams_gone);
+        count(&api.shared.counters.streams_gone);
         let problem = gone(&state, after.0).0;
         return Next::Last(message("gone", None, &problem).into());
     }
@@ -149,15 +150,15 @@ fn message<T: Serialize>(kind: &str, id: Option<(u64, u32)>, data: &T) -> String
 }
 
 /// What is told while nothing happens that the reader wants.
-async fn between(app: &App, reader: &Reader, after: (u64, u32), turn: u32) -> Option<Bytes> {
+async fn between(api: &Api, reader: &Reader, after: (u64, u32), turn: u32) -> Option<Bytes> {
     let mut text = match reader.live.is_some() && reader.filter.takes_all() {
         true => String::new(),
         false => place(after),
     };
     if let Some(fleet) = &reader.live {
-        text.push_str(&live_messages(app, fleet, turn).await?);
-        let now_ms = app.group.look(clock::decide_ms);
-        if let Some(ticket) = ticket::issue(&app.trust.ring(), &reader.caller, now_ms) {
+        text.push_str(&live_messages(api, fleet, turn).await?);
+        let now_ms = api.group.look(clock::decide_ms);
+        if let Some(ticket) = ticket::issue(&api.trust.ring(), &reader.caller, now_ms) {
             // Writing into a string cannot fail.
             let _ = write!(text, "event: ticket\ndata: {ticket}\n\n");
         }
@@ -175,14 +176,14 @@ fn place((index, position): (u64, u32)) -> String {
 }
 
 /// `None` where this manager's state is not to be believed.
-async fn live_messages(app: &App, fleet: &FleetName, turn: u32) -> Option<String> {
-    let (observed, told) = tokio::join!(group::observed(app), measure::told(app));
-    let view = read::here(app).ok()?;
+async fn live_messages(api: &Api, fleet: &FleetName, turn: u32) -> Option<String> {
+    let (observed, told) = tokio::join!(group::observed(api), measure::told(&api.measure));
+    let view = read::here(api).ok()?;
     let (requests, errors, sketch) = statistics::live(&view.state, fleet, clock::now_ms());
     let few = view.state.nodes_of(fleet).nth(NODES_ALWAYS).is_none();
     let list = few || turn.is_multiple_of(5);
     let figures = serde_json::json!({
-        "nodes": list.then(|| nodes::first_page(app, &view.state, fleet)),
+        "nodes": list.then(|| nodes::first_page(api, &view.state, fleet)),
         "managers": group::manager_list(&view, &observed, &told),
         "statistics": {
             "now_requests_per_s": requests,
@@ -193,7 +194,7 @@ async fn live_messages(app: &App, fleet: &FleetName, turn: u32) -> Option<String
     let mut text = message(
         "heartbeat",
         None,
-        &group::group_status(app, &view, &observed),
+        &group::group_status(api, &view, &observed),
     );
     text.push_str(&message("live", None, &figures));
     Some(text)

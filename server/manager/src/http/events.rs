@@ -1,5 +1,7 @@
 //! What happened, as a list and as a stream that can be resumed on any manager.
 
+use std::sync::Arc;
+
 use axum::{
     body::Body,
     extract::{Query, State},
@@ -12,6 +14,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
+    Api,
     access::Viewer,
     configuration,
     event_filter::EventFilter,
@@ -21,7 +24,6 @@ use super::{
     problem::Failure,
     read::{self, Read, answer, view},
 };
-use crate::app::App;
 
 const MAX_HISTORY: usize = 1_000;
 
@@ -76,7 +78,7 @@ pub struct EventsQuery {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn events(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(caller): Viewer,
     Query(query): Query<EventsQuery>,
     read: Read,
@@ -89,27 +91,27 @@ pub async fn events(
     let filter = EventFilter::of(query.kind.as_deref(), only)?;
     let before = before(&query)?;
     if query.history {
-        let view = view(&app, &read, &[Topic::Events]).await?;
+        let view = view(&api, &read, &[Topic::Events]).await?;
         known(&view.state, fleet.as_ref())?;
         let body = history(&view.state, before, query.limit, &filter);
         return Ok(answer(&view, body));
     }
-    if !has_live && known(&read::here(&app)?.state, fleet.as_ref()).is_err() {
+    if !has_live && known(&read::here(&api)?.state, fleet.as_ref()).is_err() {
         // Another manager may have made it a moment ago.
-        known(&view(&app, &read, &[]).await?.state, fleet.as_ref())?;
+        known(&view(&api, &read, &[]).await?.state, fleet.as_ref())?;
     }
     let live = has_live.then(|| fleet.unwrap_or_else(FleetName::default_fleet));
-    let place = app.http.streams.enter().ok_or_else(|| {
+    let place = api.shared.streams.enter().ok_or_else(|| {
         Failure::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-streams",
             format!(
                 "{} streams are open on this manager already: ask another one, or later",
-                app.http.streams.limit()
+                api.shared.streams.limit()
             ),
         )
     })?;
-    let after = begin(&app, &query, &read, &headers).await?;
+    let after = begin(&api, &query, &read, &headers).await?;
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
@@ -119,7 +121,7 @@ pub async fn events(
         filter,
         live,
     };
-    let body = Body::from_stream(stream(app, reader, after, place));
+    let body = Body::from_stream(stream(api, reader, after, place));
     Ok((headers, body).into_response())
 }
 
@@ -178,7 +180,7 @@ fn history(
 
 /// After which event the stream begins. A manager that has not come that far yet waits for it.
 async fn begin(
-    app: &App,
+    api: &Api,
     query: &EventsQuery,
     read: &Read,
     headers: &HeaderMap,
@@ -193,18 +195,18 @@ async fn begin(
         })
     });
     let after = last.transpose()?.or(query.after.map(|it| (it, u32::MAX)));
-    let local = read::here(app)?;
+    let local = read::here(api)?;
     let Some(after) = after else {
         return Ok((local.applied_index, u32::MAX));
     };
     if local.applied_index < after.0
-        && let Ok(view) = view(app, read, &[]).await
+        && let Ok(view) = view(api, read, &[]).await
         && view.applied_index < after.0
     {
         return Err(read::ahead(after.0, view.applied_index));
     }
-    match is_gone(&app.group.stale().state, after) {
-        true => Err(gone(&app.group.stale().state, after.0)),
+    match is_gone(&api.group.stale().state, after) {
+        true => Err(gone(&api.group.stale().state, after.0)),
         false => Ok(after),
     }
 }

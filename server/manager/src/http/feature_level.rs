@@ -1,5 +1,7 @@
 //! Which commands and formats the group may use, and the operator's consent to newer ones.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Bytes,
@@ -14,6 +16,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::{
+    Api,
     access::{Admin, Viewer},
     known::known,
     openapi::common,
@@ -22,7 +25,6 @@ use super::{
     tokens::parse,
     write,
 };
-use crate::app::App;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -40,13 +42,13 @@ struct Raise {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Managers]).await?;
-    let supported = known(&app).await.levels;
-    let members = app.group.status().members;
+    let view = view(&api, &read, &[Topic::Managers]).await?;
+    let supported = known(&api).await.levels;
+    let members = api.group.status().members;
     let mut managers: Vec<_> = members
         .iter()
         .map(|member| api::ManagerFeatureLevel {
@@ -76,7 +78,7 @@ pub async fn show(
     security(("bearer" = ["admin"])),
 )]
 pub async fn raise(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
@@ -87,9 +89,9 @@ pub async fn raise(
         by: caller.name.clone(),
     };
     let request: [&[u8]; 2] = [b"POST feature level", &body];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     // One that is reached already changes nothing.
-    let reached = app.group.look(|state| state.meta().feature_level);
+    let reached = api.group.look(|state| state.meta().feature_level);
     let level = asked.level.max(reached);
     let body = api::FeatureLevelRaised { level };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))

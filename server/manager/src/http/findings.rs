@@ -12,8 +12,8 @@ use krakend_gateway::{Finding, Report, Severity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{configuration::LARGE_BYTES, problem::Failure, threads::blocking};
-use crate::{app::App, nodes};
+use super::{Api, configuration::LARGE_BYTES, problem::Failure, threads::blocking};
+use crate::nodes;
 
 /// Query of a check.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -27,12 +27,12 @@ pub struct CheckQuery {
 
 /// The report with what one of the fleet's own KrakenDs says.
 pub async fn with_word(
-    app: &App,
+    api: &Api,
     fleet: &FleetName,
     body: &[u8],
     report: Report,
 ) -> Result<Report, Failure> {
-    let heard = match nodes::heard(app, fleet, body).await {
+    let heard = match nodes::heard(&api.nodes, fleet, body).await {
         Ok(heard) => heard,
         Err(why) => return Ok(report.without_word(&why)),
     };

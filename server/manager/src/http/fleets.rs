@@ -1,6 +1,9 @@
 //! Fleets: named sets of nodes that share one configuration.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use axum::{
     extract::{Path, Query, State},
@@ -15,6 +18,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
+    Api,
     access::{Admin, Operator, Viewer},
     configuration::fleet_name,
     health,
@@ -25,7 +29,6 @@ use super::{
     tokens::ListQuery,
     write,
 };
-use crate::app::App;
 
 /// Fleets
 #[utoipa::path(
@@ -41,14 +44,14 @@ use crate::app::App;
     security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     Query(query): Query<ListQuery<String>>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Fleets, Topic::Nodes]).await?;
-    let back = health::back(&app, &view.state);
-    let well = health::well(&app, &view.state);
+    let view = view(&api, &read, &[Topic::Fleets, Topic::Nodes]).await?;
+    let back = health::back(&api, &view.state);
+    let well = health::well(&api, &view.state);
     Ok(answer(&view, page(&view.state, (&back, &well), &query)))
 }
 
@@ -112,7 +115,7 @@ pub struct CreateQuery {
     security(("bearer" = ["operator"])),
 )]
 pub async fn create(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(fleet): Path<String>,
     Query(query): Query<CreateQuery>,
@@ -137,7 +140,7 @@ pub async fn create(
     let declared = query.gateway.unwrap_or_default();
     let request: [&[u8]; 3] = [b"PUT fleet", fleet.as_bytes(), declared.as_bytes()];
     let request = &request[..if declared.is_empty() { 2 } else { 3 }];
-    let written = write::propose(&app, &caller, &headers, request, command).await?;
+    let written = write::propose(&api, &caller, &headers, request, command).await?;
     let status = match written.applied {
         Applied::Unchanged => StatusCode::OK,
         _ => StatusCode::CREATED,
@@ -157,7 +160,7 @@ pub async fn create(
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     Path(fleet): Path<String>,
     headers: HeaderMap,
@@ -167,7 +170,7 @@ pub async fn remove(
         by: caller.name.clone(),
     };
     let request: [&[u8]; 2] = [b"DELETE fleet", fleet.as_bytes()];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     Ok(written.no_content())
 }
 

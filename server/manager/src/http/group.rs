@@ -1,4 +1,7 @@
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use axum::{extract::State, http::StatusCode, response::Response};
 use krakend_api as api;
@@ -6,13 +9,14 @@ use krakend_domain::{ClusterState, NodeState, Topic};
 use krakend_raft::{GroupStatus, MemberStatus, StateView};
 
 use super::{
+    Api,
     access::Viewer,
     alarms, measurements,
     openapi::common,
     problem::Failure,
     read::{Read, answer, view},
 };
-use crate::{app::App, backups, clock, control, epoch, measure};
+use crate::{backups, clock, control, epoch, measure};
 
 /// A leader that does not say within this what it knows of the others is left out of the answer.
 const OBSERVE_WITHIN: Duration = Duration::from_millis(500);
@@ -50,28 +54,28 @@ pub async fn livez() -> &'static str {
         (status = 503, description = "not ready, with the reason; also until the file `admin-token` is written"),
     ),
 )]
-pub async fn readyz(State(app): State<App>) -> (StatusCode, String) {
-    let view = app.group.stale();
+pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
+    let view = api.group.stale();
     let not = |reason: &str| {
         (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("not ready: {reason}\n"),
         )
     };
-    if let Some(reason) = alarms::not_ready(&app) {
+    if let Some(reason) = alarms::not_ready(&api) {
         return not(&reason);
     }
     if view.state.meta().group_id.is_none() {
-        return not(&match app.group.waits_for() {
+        return not(&match api.group.waits_for() {
             Some(reason) => format!("waiting to become a member of the group: {reason}"),
             None => "the group has not formed yet".into(),
         });
     }
-    if !app.has_admin_token.load(Ordering::Relaxed) {
+    if !api.has_admin_token.load(Ordering::Relaxed) {
         return not("the admin token's file is not written yet");
     }
     if view.leader.is_none() {
-        let left_out = control::left_out(&app, &view);
+        let left_out = control::left_out(&api.group, &api.gossip, &view);
         return not(left_out
             .as_deref()
             .unwrap_or("there is no leader: a majority of the managers must be reachable"));
@@ -95,14 +99,14 @@ pub async fn readyz(State(app): State<App>) -> (StatusCode, String) {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn status(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &STATUS).await?;
+    let view = view(&api, &read, &STATUS).await?;
     // With it the leader tells what is wrong with managers.
-    let (observed, _) = tokio::join!(observed(&app), measure::told(&app));
-    let body = group_status(&app, &view, &observed);
+    let (observed, _) = tokio::join!(observed(&api), measure::told(&api.measure));
+    let body = group_status(&api, &view, &observed);
     Ok(answer(&view, body))
 }
 
@@ -116,12 +120,12 @@ pub async fn status(
     security(("bearer" = ["viewer"])),
 )]
 pub async fn managers(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Managers]).await?;
-    let (observed, told) = tokio::join!(observed(&app), measure::told(&app));
+    let view = view(&api, &read, &[Topic::Managers]).await?;
+    let (observed, told) = tokio::join!(observed(&api), measure::told(&api.measure));
     let body = api::ManagerList {
         managers: manager_list(&view, &observed, &told),
     };
@@ -129,8 +133,8 @@ pub async fn managers(
 }
 
 /// The members with what only the leader knows of them.
-pub async fn observed(app: &App) -> GroupStatus {
-    app.group.observed_status(OBSERVE_WITHIN).await
+pub async fn observed(api: &Api) -> GroupStatus {
+    api.group.observed_status(OBSERVE_WITHIN).await
 }
 
 pub fn manager_list(
@@ -189,32 +193,32 @@ fn manager(
     }
 }
 
-pub fn all_alarms(app: &App, view: &StateView) -> Vec<api::Alarm> {
+pub fn all_alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
     let state: &ClusterState = &view.state;
     let found = [
-        backups::alarm(app, state),
-        epoch::alarm(app, state),
-        super::secret::alarm(app, state),
+        backups::alarm(&api.settings, state),
+        epoch::alarm(&api.group, &api.gossip, &api.nodes.newest_obeyed, state),
+        super::secret::alarm(api, state),
     ];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
-    found.extend(super::health::alarms(app, state));
-    found.extend(super::clock::alarms(app, view));
-    found.extend(crate::licensing::alarms(app, view));
+    found.extend(super::health::alarms(api, state));
+    found.extend(super::clock::alarms(api, view));
+    found.extend(crate::licensing::alarms(&api.licensing, view));
     found.extend(alarms::of_gossip(&view.state));
     found.extend(alarms::of_drift(&view.state));
-    found.extend(super::twins::alarms(app, view));
-    found.extend(alarms::of_managers(app));
-    found.extend(control::left_out_alarm(app, view));
+    found.extend(super::twins::alarms(api, view));
+    found.extend(alarms::of_managers(api));
+    found.extend(control::left_out_alarm(&api.group, &api.gossip, view));
     found
 }
 
-pub fn group_status(app: &App, view: &StateView, status: &GroupStatus) -> api::GroupStatus {
+pub fn group_status(api: &Api, view: &StateView, status: &GroupStatus) -> api::GroupStatus {
     let meta = view.state.meta();
     let name = |id| {
         let found = status.members.iter().find(|member| member.id == id);
         found.map(|member| member.node.name.clone())
     };
-    let me = app.group.identity().manager_id;
+    let me = api.group.identity().manager_id;
     let voters = status.members.iter().filter(|member| member.voter);
     let voters_total = voters.clone().count() as u32;
     let reachable = voters
@@ -235,7 +239,7 @@ pub fn group_status(app: &App, view: &StateView, status: &GroupStatus) -> api::G
     api::GroupStatus {
         group_id: meta.group_id.map(|id| id.to_string()).unwrap_or_default(),
         answered_by: me.to_string(),
-        answered_by_name: app.settings.name.clone(),
+        answered_by_name: api.settings.name.clone(),
         leader_id: view.leader.map(|id| id.to_string()),
         leader_name: view.leader.and_then(name),
         term: view.term,
@@ -250,7 +254,7 @@ pub fn group_status(app: &App, view: &StateView, status: &GroupStatus) -> api::G
         nodes_unreachable: unreachable,
         nodes_down: down,
         nodes_total: active + unreachable + down,
-        alarms: all_alarms(app, view),
+        alarms: all_alarms(api, view),
         last_backup: backups::last(&view.state),
         now: clock::rfc3339(clock::now_ms()),
         version: env!("CARGO_PKG_VERSION").into(),

@@ -10,8 +10,8 @@ use std::{
 use krakend_api as api;
 use krakend_domain::{ClusterState, Finding, FleetName, MINUTE_MS, NodeId, Symptom, Tier, examine};
 
-use super::endpoints::Known;
-use crate::{app::App, clock};
+use super::{Api, endpoints::Known};
+use crate::clock;
 
 /// Statistics that were not passed on for so long are an alarm.
 const EXPORT_BEHIND_MS: u64 = 5 * MINUTE_MS;
@@ -34,33 +34,33 @@ struct Seen {
 }
 
 /// Requests that fail or stay away, gateways that restart, nodes and exports that are silent.
-pub fn alarms(app: &App, state: &ClusterState) -> Vec<api::Alarm> {
-    seen(app, state, |seen| seen.alarms.clone())
+pub fn alarms(api: &Api, state: &ClusterState) -> Vec<api::Alarm> {
+    seen(api, state, |seen| seen.alarms.clone())
 }
 
 /// The version that each fleet would go back to: the last that served well.
-pub fn back(app: &App, state: &ClusterState) -> BTreeMap<FleetName, u64> {
-    seen(app, state, |seen| seen.back.clone())
+pub fn back(api: &Api, state: &ClusterState) -> BTreeMap<FleetName, u64> {
+    seen(api, state, |seen| seen.back.clone())
 }
 
 /// Fleets whose newest version serves well.
-pub fn well(app: &App, state: &ClusterState) -> BTreeSet<FleetName> {
-    seen(app, state, |seen| seen.well.clone())
+pub fn well(api: &Api, state: &ClusterState) -> BTreeSet<FleetName> {
+    seen(api, state, |seen| seen.well.clone())
 }
 
-fn seen<T>(app: &App, state: &ClusterState, take: fn(&Seen) -> T) -> T {
-    let mut cached = (app.http.health.0.lock()).unwrap_or_else(PoisonError::into_inner);
+fn seen<T>(api: &Api, state: &ClusterState, take: fn(&Seen) -> T) -> T {
+    let mut cached = (api.shared.health.0.lock()).unwrap_or_else(PoisonError::into_inner);
     let began = Instant::now();
     if cached.next.is_none_or(|next| began >= next) {
         let now = clock::now_ms();
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
         let read = |version: &_| endpoints.borrow_mut().of(version);
-        let health = examine(state, &app.settings.health, &read, now);
+        let health = examine(state, &api.settings.health, &read, now);
         let found = health.findings.iter();
         let mut alarms: Vec<_> = found
             .map(|it| alarm(state, it, health.back.get(&it.fleet)))
             .collect();
-        if app.settings.influx.is_some() {
+        if api.settings.influx.is_some() {
             alarms.extend(export(state, now));
         }
         let pause = Duration::from_secs(1).max(began.elapsed() * PART);

@@ -22,15 +22,11 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{
+    Api,
     stall::{Arrived, Wire},
     threads::Dealt,
 };
-use crate::{
-    app::{App, WrongSettings},
-    clock,
-    settings::Https,
-    trust::WebAuthority,
-};
+use crate::{clock, exit::WrongSettings, settings::Https, trust::WebAuthority};
 
 /// Files and the group's authority are looked at so often.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -72,29 +68,29 @@ struct Material {
 ///
 /// # Errors
 /// The files cannot be read or used: settings that are wrong.
-pub fn certificates(app: &App) -> anyhow::Result<Arc<Certificates>> {
-    let material = read(app)?;
+pub fn certificates(api: &Api) -> anyhow::Result<Arc<Certificates>> {
+    let material = read(api)?;
     let config = configure(&material).map_err(|error| WrongSettings(error.to_string()))?;
     let certificates = Arc::new(Certificates {
         current: RwLock::new(Arc::new(config)),
     });
-    tokio::spawn(keep(app.clone(), certificates.clone(), material));
+    tokio::spawn(keep(api.clone(), certificates.clone(), material));
     Ok(certificates)
 }
 
 /// A thread's connections after their handshakes.
 pub(super) fn start(
-    app: &App,
+    api: &Api,
     (dealt, guests): (Dealt, Guests),
     certificates: Arc<Certificates>,
 ) -> mpsc::Receiver<Arrived> {
     let (ready, taken) = mpsc::channel(64);
-    tokio::spawn(accept(app.clone(), (dealt, guests), certificates, ready));
+    tokio::spawn(accept(api.clone(), (dealt, guests), certificates, ready));
     taken
 }
 
-fn read(app: &App) -> anyhow::Result<Material> {
-    match &app.settings.https {
+fn read(api: &Api) -> anyhow::Result<Material> {
+    match &api.settings.https {
         Https::Files { certificate, key } => {
             let text = |what: &str, path: &Path| {
                 krakend_settings::read_text(path)
@@ -105,13 +101,13 @@ fn read(app: &App) -> anyhow::Result<Material> {
                 key_pem: text("https_key_file", key)?.into(),
             })
         }
-        Https::Made | Https::Off => make(app),
+        Https::Made | Https::Off => make(api),
     }
 }
 
 /// A certificate for the names by which this manager is reached.
-fn make(app: &App) -> anyhow::Result<Material> {
-    let settings = &app.settings;
+fn make(api: &Api) -> anyhow::Result<Material> {
+    let settings = &api.settings;
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".into(), "::1".into()];
     let host = gethostname::gethostname().to_string_lossy().into_owned();
     let listen = settings.listen_http.rsplit_once(':').map(|(host, _)| host);
@@ -121,11 +117,11 @@ fn make(app: &App) -> anyhow::Result<Material> {
             names.push(name.into());
         }
     }
-    let ring = app.trust.ring();
+    let ring = api.trust.ring();
     let (secret, group) = (&ring.in_use().secret, &ring.in_use().authority);
     let path = settings.data_dir.join(CA_FILE);
     let trusted = std::fs::read_to_string(&path).unwrap_or_default();
-    let life = (now_ms(app), app.trust.not_after_ms());
+    let life = (now_ms(api), api.trust.not_after_ms());
     let web = WebAuthority::derive(secret, group)?.issue(group, &names, life, &trusted)?;
     if trusted != web.ca_pem {
         write_atomic(&path, web.ca_pem.as_bytes())?;
@@ -136,8 +132,8 @@ fn make(app: &App) -> anyhow::Result<Material> {
     })
 }
 
-fn now_ms(app: &App) -> u64 {
-    clock::decide_ms(&app.group.stale().state)
+fn now_ms(api: &Api) -> u64 {
+    clock::decide_ms(&api.group.stale().state)
 }
 
 fn configure(material: &Material) -> anyhow::Result<ServerConfig> {
@@ -159,21 +155,21 @@ fn configure(material: &Material) -> anyhow::Result<ServerConfig> {
 }
 
 /// What is wrong with new files is said once, and the old certificate stays.
-async fn keep(app: App, certificates: Arc<Certificates>, mut shown: Material) {
-    let mut made_ms = now_ms(&app);
-    let mut authority = app.trust.ring().in_use().id;
+async fn keep(api: Arc<Api>, certificates: Arc<Certificates>, mut shown: Material) {
+    let mut made_ms = now_ms(&api);
+    let mut authority = api.trust.ring().in_use().id;
     let mut complaint = String::new();
     loop {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
-            () = app.stop.cancelled() => return,
+            () = api.stop.cancelled() => return,
         }
-        let in_use = app.trust.ring().in_use().id;
-        let files = matches!(app.settings.https, Https::Files { .. });
-        if !files && in_use == authority && now_ms(&app).abs_diff(made_ms) < REMAKE_EVERY_MS {
+        let in_use = api.trust.ring().in_use().id;
+        let files = matches!(api.settings.https, Https::Files { .. });
+        if !files && in_use == authority && now_ms(&api).abs_diff(made_ms) < REMAKE_EVERY_MS {
             continue;
         }
-        let renewed = read(&app).and_then(|material| {
+        let renewed = read(&api).and_then(|material| {
             if material == shown {
                 return Ok(None);
             }
@@ -183,7 +179,7 @@ async fn keep(app: App, certificates: Arc<Certificates>, mut shown: Material) {
             Ok(None) => complaint.clear(),
             Ok(Some((config, material))) => {
                 certificates.set(config);
-                (shown, authority, made_ms) = (material, in_use, now_ms(&app));
+                (shown, authority, made_ms) = (material, in_use, now_ms(&api));
                 complaint.clear();
                 tracing::info!("HTTPS goes on with another certificate");
             }
@@ -199,7 +195,7 @@ async fn keep(app: App, certificates: Arc<Certificates>, mut shown: Material) {
 }
 
 async fn accept(
-    app: App,
+    api: Arc<Api>,
     (mut dealt, guests): (Dealt, Guests),
     certificates: Arc<Certificates>,
     ready: mpsc::Sender<Arrived>,
@@ -208,7 +204,7 @@ async fn accept(
     loop {
         let (stream, address) = tokio::select! {
             accepted = dealt.accept() => accepted,
-            () = app.stop.cancelled() => return,
+            () = api.stop.cancelled() => return,
         };
         let (acceptor, ready) = (TlsAcceptor::from(certificates.current()), ready.clone());
         let (guest, places) = (guests.enter(), places.clone());

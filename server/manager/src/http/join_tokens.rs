@@ -1,6 +1,6 @@
 //! Tokens by which nodes join a fleet, and managers the group.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     Json,
@@ -16,6 +16,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
+    Api,
     access::{Admin, Caller},
     configuration::fleet_name,
     deadline::deadline,
@@ -26,7 +27,6 @@ use super::{
     write::{self, Written},
 };
 use crate::{
-    app::App,
     clock::{self, rfc3339},
     trust::JoinToken,
 };
@@ -71,7 +71,7 @@ fn default_uses() -> u32 {
     security(("bearer" = ["admin"])),
 )]
 pub async fn create(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
@@ -91,7 +91,7 @@ pub async fn create(
         max_uses: asked.max_uses,
     };
     let request: [&[u8]; 2] = [b"POST join token", &body];
-    let made = make(&app, &caller, &headers, &request, &wanted).await?;
+    let made = make(&api, &caller, &headers, &request, &wanted).await?;
     let answer = api::NewJoinToken {
         id: made.token.id.to_string(),
         token: made.token.text(wanted.role, &wanted.fleet, Vec::new()),
@@ -124,28 +124,28 @@ pub struct Made {
 /// # Errors
 /// As any write; and where an earlier request made the token and its text cannot be had again.
 pub async fn make(
-    app: &App,
+    api: &Api,
     caller: &Caller,
     headers: &HeaderMap,
     request: &[&[u8]],
     wanted: &Wanted,
 ) -> Result<Made, Failure> {
-    let token = app.trust.ring().in_use().join_token(Uuid::new_v4());
+    let token = api.trust.ring().in_use().join_token(Uuid::new_v4());
     let command = Command::CreateJoinToken(JoinTokenRecord {
         id: token.id,
         fleet: wanted.fleet.clone(),
         secret_sha256: token.secret_sha256(),
         created_by: caller.name.clone(),
-        expires_ms: expiry(app, wanted.ttl_s)?,
+        expires_ms: expiry(api, wanted.ttl_s)?,
         max_uses: wanted.max_uses,
         uses: 0,
         role: wanted.role,
     });
-    let written = write::propose(app, caller, headers, request, command).await?;
+    let written = write::propose(api, caller, headers, request, command).await?;
     let (id, expires_ms) = created(&written)?;
     let token = match token.id == id {
         true => token,
-        false => made_before(app, headers, id).await?,
+        false => made_before(api, headers, id).await?,
     };
     Ok(Made {
         token,
@@ -155,10 +155,10 @@ pub async fn make(
 }
 
 /// The token that an earlier request made: whichever secret it derives from, that one is still held or not.
-async fn made_before(app: &App, headers: &HeaderMap, id: Uuid) -> Result<JoinToken, Failure> {
-    let view = app.group.linearizable(deadline(headers)?).await?;
+async fn made_before(api: &Api, headers: &HeaderMap, id: Uuid) -> Result<JoinToken, Failure> {
+    let view = api.group.linearizable(deadline(headers)?).await?;
     let kept = view.state.join_token(id).map(|token| token.secret_sha256);
-    let ring = app.trust.ring();
+    let ring = api.trust.ring();
     let mut tokens = ring.all().map(|held| held.join_token(id));
     let same = tokens.find(|token| Some(token.secret_sha256()) == kept);
     same.ok_or_else(|| text_gone(id))
@@ -180,12 +180,12 @@ async fn made_before(app: &App, headers: &HeaderMap, id: Uuid) -> Result<JoinTok
     security(("bearer" = ["admin"])),
 )]
 pub async fn list(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(_): Admin,
     Query(query): Query<ListQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Tokens]).await?;
+    let view = view(&api, &read, &[Topic::Tokens]).await?;
     let now_ms = clock::decide_ms(&view.state);
     let created = created_ms(&view.state);
     let (page, next_cursor) = query.page(view.state.join_tokens(), |token| token.id);

@@ -1,5 +1,7 @@
 //! The gossip key ring: install a key, put it into use, remove another, while everything runs.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Bytes,
@@ -14,13 +16,14 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::{
+    Api,
     access::{Admin, Viewer},
     openapi::common,
     problem::Failure,
     read::{Read, answer, view},
     write,
 };
-use crate::{app::App, clock::rfc3339};
+use crate::clock::rfc3339;
 
 const INITIAL: &str = "initial";
 
@@ -46,15 +49,15 @@ struct Install {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Managers, Topic::Nodes]).await?;
-    Ok(answer(&view, status(&app, &view.state)))
+    let view = view(&api, &read, &[Topic::Managers, Topic::Nodes]).await?;
+    Ok(answer(&view, status(&api, &view.state)))
 }
 
-fn status(app: &App, state: &ClusterState) -> api::KeyringStatus {
+fn status(api: &Api, state: &ClusterState) -> api::KeyringStatus {
     let ring = state.keyring();
     let initial = (!ring.initial_removed).then(|| api::GossipKey {
         id: INITIAL.into(),
@@ -72,7 +75,7 @@ fn status(app: &App, state: &ClusterState) -> api::KeyringStatus {
         installed: Some(rfc3339(key.installed_ms)),
         installed_by: Some(key.by.clone()),
         secret: Some(key.secret.to_string()),
-        usable: app.trust.ring().holds(key.secret),
+        usable: api.trust.ring().holds(key.secret),
     });
     let behind = state.nodes_without_keyring(ring.revision);
     let behind = behind.iter().filter_map(|id| state.node(*id));
@@ -99,7 +102,7 @@ fn status(app: &App, state: &ClusterState) -> api::KeyringStatus {
     security(("bearer" = ["admin"])),
 )]
 pub async fn install(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
@@ -114,7 +117,7 @@ pub async fn install(
     id.0.copy_from_slice(&digest[..8]);
     let record = GossipKeyRecord {
         id,
-        secret: app.trust.ring().in_use().id,
+        secret: api.trust.ring().in_use().id,
         salt,
         encrypts: asked.encrypt,
         installed_ms: 0,
@@ -123,13 +126,13 @@ pub async fn install(
     };
     let request: [&[u8]; 2] = [b"POST keyring", &body];
     let command = Command::InstallGossipKey(record);
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     let installed = match written.replayed {
         // This manager may not have applied it yet, so its state is not asked.
         false => Some(id.to_string()),
         // A repeated request did not install what was drawn for it, but what the audit trail says of the first.
         true => {
-            let state = app.group.stale().state;
+            let state = api.group.stale().state;
             let mut trail = state.audit_from(written.index);
             let first = trail.next().filter(|it| it.index == written.index);
             first.map(|it| it.subject.clone())
@@ -152,7 +155,7 @@ pub async fn install(
     security(("bearer" = ["admin"])),
 )]
 pub async fn activate(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     Path(key): Path<String>,
     headers: HeaderMap,
@@ -163,7 +166,7 @@ pub async fn activate(
         by: caller.name.clone(),
     };
     let request: [&[u8]; 2] = [b"POST keyring use", key.as_bytes()];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     let in_use = Keyring::name(id);
     let body = api::GossipKeyInUse { in_use };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
@@ -182,7 +185,7 @@ pub async fn activate(
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     Path(key): Path<String>,
     headers: HeaderMap,
@@ -193,7 +196,7 @@ pub async fn remove(
         by: caller.name.clone(),
     };
     let request: [&[u8]; 2] = [b"DELETE keyring", key.as_bytes()];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     let removed = Keyring::name(id);
     let body = api::GossipKeyRemoved { removed };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))

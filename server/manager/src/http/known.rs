@@ -10,8 +10,8 @@ use krakend_api as api;
 use krakend_domain::ManagerId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::secret;
-use crate::{app::App, nodes};
+use super::{Api, secret};
+use crate::relay;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// What the leader is asked; without it for [`Known`].
@@ -37,54 +37,55 @@ pub struct Ahead {
 }
 
 /// What the leader knows; without its answer, what this manager knows by itself.
-pub async fn known(app: &App) -> Known {
-    match ask::<Known>(app, &[]).await {
+pub async fn known(api: &Api) -> Known {
+    match ask::<Known>(api, &[]).await {
         Some(told) if told.leader.is_some() => Known {
             // With its answer the leader has told its clock.
-            clocks: seen_here(&told, clocks(app)),
+            clocks: seen_here(&told, clocks(api)),
             ..told
         },
-        _ => here(app),
+        _ => here(api),
     }
 }
 
 /// The leader's view of the group secrets; `None` where this manager leads, or the leader gives no answer.
-pub async fn secrets(app: &App) -> Option<api::SecretStatus> {
-    ask(app, SECRETS).await
+pub async fn secrets(api: &Api) -> Option<api::SecretStatus> {
+    ask(api, SECRETS).await
 }
 
-async fn ask<T: DeserializeOwned>(app: &App, question: &[u8]) -> Option<T> {
-    if app.group.leadership().borrow().is_me {
+async fn ask<T: DeserializeOwned>(api: &Api, question: &[u8]) -> Option<T> {
+    if api.group.leadership().borrow().is_me {
         return None;
     }
-    let answer = nodes::ask_known(app, question.to_vec(), ANSWER_WITHIN).await?;
+    let answer =
+        relay::ask_leader(&api.group, relay::KNOWN, question.to_vec(), ANSWER_WITHIN).await?;
     serde_json::from_slice(&answer).ok()
 }
 
 /// Answers a manager that relays a question to this one, the leader. Empty: there is no answer.
-pub async fn answer(app: &App, question: &[u8]) -> Vec<u8> {
+pub async fn answer(api: &Api, question: &[u8]) -> Vec<u8> {
     let answer = match question {
         SECRETS => {
-            let view = app.group.linearizable(Instant::now() + ANSWER_WITHIN).await;
+            let view = api.group.linearizable(Instant::now() + ANSWER_WITHIN).await;
             let Ok(view) = view else { return Vec::new() };
-            serde_json::to_vec(&secret::status(app, &view.state))
+            serde_json::to_vec(&secret::status(api, &view.state))
         }
-        _ => serde_json::to_vec(&here(app)),
+        _ => serde_json::to_vec(&here(api)),
     };
     answer.unwrap_or_default()
 }
 
-fn here(app: &App) -> Known {
-    let leadership = *app.group.leadership().borrow();
+fn here(api: &Api) -> Known {
+    let leadership = *api.group.leadership().borrow();
     Known {
         leader: leadership.leader.filter(|_| leadership.is_me),
-        levels: app.group.supported_levels(),
-        clocks: clocks(app),
+        levels: api.group.supported_levels(),
+        clocks: clocks(api),
     }
 }
 
-fn clocks(app: &App) -> BTreeMap<ManagerId, Ahead> {
-    let readings = app.group.clocks().readings.into_iter();
+fn clocks(api: &Api) -> BTreeMap<ManagerId, Ahead> {
+    let readings = api.group.clocks().readings.into_iter();
     let ahead = readings.map(|it| {
         let ahead = Ahead {
             ahead_ms: it.ahead_ms,

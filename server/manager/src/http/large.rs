@@ -6,8 +6,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use krakend_domain::{Chunk, Command, Publication};
 use uuid::Uuid;
 
-use super::{deadline, problem::Failure};
-use crate::app::App;
+use super::{Api, deadline, problem::Failure};
 
 const DISCARD_WITHIN: Duration = Duration::from_secs(10);
 /// Pieces on their way at the same time.
@@ -20,7 +19,7 @@ pub struct Prepared {
 }
 
 /// Stages the body in pieces where it is too large for the entry itself.
-pub async fn prepare(app: &App, publication: Publication) -> Result<Prepared, Failure> {
+pub async fn prepare(api: &Api, publication: Publication) -> Result<Prepared, Failure> {
     if publication.body.len() <= Chunk::MAX_BYTES {
         return Ok(Prepared {
             command: Command::Publish(publication),
@@ -28,10 +27,10 @@ pub async fn prepare(app: &App, publication: Publication) -> Result<Prepared, Fa
         });
     }
     // In a box of its own: it is large, and seldom needed.
-    Box::pin(stage(app, publication)).await
+    Box::pin(stage(api, publication)).await
 }
 
-async fn stage(app: &App, publication: Publication) -> Result<Prepared, Failure> {
+async fn stage(api: &Api, publication: Publication) -> Result<Prepared, Failure> {
     let upload = Uuid::new_v4();
     let body = publication.body.clone();
     let parts = u32::try_from(body.len().div_ceil(Chunk::MAX_BYTES)).unwrap_or(u32::MAX);
@@ -46,7 +45,7 @@ async fn stage(app: &App, publication: Publication) -> Result<Prepared, Failure>
         };
         // Asked when there is a place for the piece.
         let deadline = deadline::next_step();
-        app.group.propose(Command::StageChunk(chunk), deadline)
+        api.group.propose(Command::StageChunk(chunk), deadline)
     });
     let staged = stream::iter(pieces)
         .buffer_unordered(AT_ONCE)
@@ -62,7 +61,7 @@ async fn stage(app: &App, publication: Publication) -> Result<Prepared, Failure>
         upload: Some(upload),
     };
     if let Err(error) = staged.await {
-        discard(app, prepared.upload).await;
+        discard(api, prepared.upload).await;
         return Err(error.into());
     }
     // For the entry that publishes.
@@ -79,16 +78,16 @@ impl Prepared {
 
 /// Forgets what was staged for a publication that was not taken, while the caller has its answer already. Where that fails,
 /// or too many wait for it, time does it.
-pub async fn discard(app: &App, upload: Option<Uuid>) {
+pub async fn discard(api: &Api, upload: Option<Uuid>) {
     let Some(upload) = upload else { return };
-    let Some(place) = app.http.discards.enter() else {
+    let Some(place) = api.shared.discards.enter() else {
         return;
     };
-    let app = app.clone();
+    let api = api.clone();
     tokio::spawn(async move {
         let _place = place;
         let deadline = Instant::now() + DISCARD_WITHIN;
-        let dropped = app.group.propose(Command::DropStaged { upload }, deadline);
+        let dropped = api.group.propose(Command::DropStaged { upload }, deadline);
         if let Err(error) = dropped.await {
             tracing::debug!("the pieces of a document stay until they run out: {error}");
         }

@@ -7,33 +7,33 @@ use krakend_api::Statistics;
 use krakend_domain::MINUTE_MS;
 
 use super::{
+    Api,
     problem::Failure,
     read,
     statistics::{StatisticsQuery, bad_range, shown, understood},
     threads::blocking,
 };
 use crate::{
-    app::App,
     clock::{self, parse_rfc3339},
-    nodes,
+    relay,
 };
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The leader's answer, whichever manager this is.
-pub async fn ask(app: &App, query: &StatisticsQuery) -> Result<Statistics, Failure> {
-    if app.group.leadership().borrow().is_me {
-        return here(app, query.clone()).await;
+pub async fn ask(api: &Api, query: &StatisticsQuery) -> Result<Statistics, Failure> {
+    if api.group.leadership().borrow().is_me {
+        return here(api, query.clone()).await;
     }
     let question = serde_json::to_vec(query).unwrap_or_default();
-    let answer = nodes::ask_last_minutes(app, question, ANSWER_WITHIN).await;
+    let answer = relay::ask_leader(&api.group, relay::LAST_MINUTES, question, ANSWER_WITHIN).await;
     let answer = answer.and_then(|it| serde_json::from_slice(&it).ok());
     answer.ok_or_else(unknown)
 }
 
 /// The state has ten seconds of a fleet without its endpoints and backends: the leader tells those.
-pub async fn add_rows(app: &App, query: &StatisticsQuery, body: Statistics) -> Statistics {
-    match ask(app, query).await {
+pub async fn add_rows(api: &Api, query: &StatisticsQuery, body: Statistics) -> Statistics {
+    match ask(api, query).await {
         Ok(known) => with_rows(body, known),
         Err(_) => body,
     }
@@ -54,20 +54,20 @@ fn with_rows(mut body: Statistics, known: Statistics) -> Statistics {
 }
 
 /// Answers a manager that relays a question to this one, the leader. Empty: there is no answer.
-pub async fn answer(app: &App, question: &[u8]) -> Vec<u8> {
+pub async fn answer(api: &Api, question: &[u8]) -> Vec<u8> {
     let Ok(query) = serde_json::from_slice(question) else {
         return Vec::new();
     };
-    let answer = here(app, query).await.ok();
+    let answer = here(api, query).await.ok();
     answer.map_or_else(Vec::new, |it| serde_json::to_vec(&it).unwrap_or_default())
 }
 
-async fn here(app: &App, query: StatisticsQuery) -> Result<Statistics, Failure> {
+async fn here(api: &Api, query: StatisticsQuery) -> Result<Statistics, Failure> {
     let now = clock::now_ms();
     let mut asked = understood(query, now)?;
-    let state = read::here(app)?.state;
+    let state = read::here(api)?.state;
     asked.fit(&state, true).map_err(bad_range)?;
-    let steps = app.sessions.last_minutes.steps(&asked);
+    let steps = api.nodes.sessions.last_minutes.steps(&asked);
     let steps = steps.ok_or_else(unknown)?;
     blocking(move || {
         let found = steps.answer(&state, &mut asked);

@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Bytes,
@@ -11,6 +13,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::{
+    Api,
     access::{Admin, Viewer},
     deadline::deadline,
     openapi::common,
@@ -20,7 +23,6 @@ use super::{
     write,
 };
 use crate::{
-    app::App,
     clock,
     licensing::{self, Refusal},
 };
@@ -42,13 +44,13 @@ struct Install {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::License, Topic::Nodes, Topic::Clock]).await?;
+    let view = view(&api, &read, &[Topic::License, Topic::Nodes, Topic::Clock]).await?;
     let body = krakend_api::License {
-        signed_with: licensing::signed_with(&app, &view.state),
+        signed_with: licensing::signed_with(&api.licensing, &view.state),
         ..present::license(&view.state, clock::decide_ms(&view.state))
     };
     Ok(answer(&view, body))
@@ -66,24 +68,24 @@ pub async fn show(
     security(("bearer" = ["admin"])),
 )]
 pub async fn install(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let install = parse(&body)?;
     let request: [&[u8]; 2] = [b"PUT license", &body];
-    let judged = match licensing::judge(&app, &install.token).await {
+    let judged = match licensing::judge(&api.licensing, &install.token).await {
         Ok(judged) => judged,
         Err(refusal) => {
             // A retry of what was installed is answered even when the licence has run out meanwhile.
-            let first = write::first(&app, &caller, &headers, &request).await;
-            return installed(&first.ok_or_else(|| not_installed(&app, &refusal))??);
+            let first = write::first(&api, &caller, &headers, &request).await;
+            return installed(&first.ok_or_else(|| not_installed(&api, &refusal))??);
         }
     };
     if let Some(to) = judged.successor {
         let until = deadline(&headers)?;
-        app.group.transfer_leadership(to, until).await?;
+        api.group.transfer_leadership(to, until).await?;
     }
     let command = Command::InstallLicense(LicenseRecord {
         claims: judged.license.claims,
@@ -91,7 +93,7 @@ pub async fn install(
         installed_by: caller.name.clone(),
         installed_ms: 0,
     });
-    installed(&write::propose(&app, &caller, &headers, &request, command).await?)
+    installed(&write::propose(&api, &caller, &headers, &request, command).await?)
 }
 
 /// What installing a licence would say, without installing it
@@ -104,14 +106,14 @@ pub async fn install(
     security(("bearer" = ["viewer"])),
 )]
 pub async fn check(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let asked = parse(&body)?;
-    let judged = licensing::judge(&app, &asked.token).await;
+    let judged = licensing::judge(&api.licensing, &asked.token).await;
     let license = judged.map_err(|refusal| refused(&refusal))?.license;
-    let state = app.group.stale().state;
+    let state = api.group.stale().state;
     let now_ms = clock::decide_ms(&state);
     let used = state.seats_used(now_ms);
     let shown = present::license_of(Some(&license.claims), used, state.decision_time(now_ms));
@@ -132,8 +134,8 @@ fn parse(body: &[u8]) -> Result<Install, Failure> {
 }
 
 /// Without a leader this manager has not asked enough others to refuse anything.
-fn not_installed(app: &App, refusal: &Refusal) -> Failure {
-    match app.group.stale().leader {
+fn not_installed(api: &Api, refusal: &Refusal) -> Failure {
+    match api.group.stale().leader {
         Some(_) => refused(refusal),
         None => ProposeError::NoLeader.into(),
     }
@@ -175,14 +177,14 @@ fn installed(written: &write::Written) -> Result<Response, Failure> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let command = Command::RemoveLicense {
         by: caller.name.clone(),
     };
-    let written = write::propose(&app, &caller, &headers, &[b"DELETE license"], command).await?;
+    let written = write::propose(&api, &caller, &headers, &[b"DELETE license"], command).await?;
     Ok(written.no_content())
 }
 

@@ -1,6 +1,6 @@
 //! Changes of the group's membership, by an operator.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use axum::{
     Json,
@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
+    Api,
     access::{Admin, Caller},
     deadline::deadline,
     group,
@@ -27,7 +28,7 @@ use super::{
     tokens::parse,
     write::{self, Written},
 };
-use crate::{app::App, control::changed};
+use crate::control::changed;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -56,7 +57,7 @@ struct Transfer {
     security(("bearer" = ["admin"])),
 )]
 pub async fn add(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
@@ -70,8 +71,8 @@ pub async fn add(
         max_uses: 1,
     };
     let request: [&[u8]; 2] = [b"POST manager", &body];
-    let made = join_tokens::make(&app, &caller, &headers, &request, &wanted).await?;
-    let managers: Vec<String> = app
+    let made = join_tokens::make(&api, &caller, &headers, &request, &wanted).await?;
+    let managers: Vec<String> = api
         .group
         .status()
         .members
@@ -100,20 +101,20 @@ pub async fn add(
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     Path(manager): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    let asked = Asked::new(&app, caller, headers, ["DELETE manager", &manager])?;
-    if let Some(first) = asked.first(&app).await {
+    let asked = Asked::new(&api, caller, headers, ["DELETE manager", &manager])?;
+    if let Some(first) = asked.first(&api).await {
         return Ok(first?.no_content());
     }
-    let member = match find(&app, &manager, asked.until).await {
+    let member = match find(&api, &manager, asked.until).await {
         Ok(member) => Member::from(member),
-        Err(missing) => untold(&app, &manager).ok_or(missing)?,
+        Err(missing) => untold(&api, &manager).ok_or(missing)?,
     };
-    let written = record(&app, asked, member, ManagerChange::Removed).await?;
+    let written = record(&api, asked, member, ManagerChange::Removed).await?;
     Ok(no_content(written))
 }
 
@@ -127,20 +128,20 @@ pub async fn remove(
     security(("bearer" = ["admin"])),
 )]
 pub async fn promote(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     Path(manager): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    let asked = Asked::new(&app, caller, headers, ["POST promote", &manager])?;
-    if let Some(first) = asked.first(&app).await {
+    let asked = Asked::new(&api, caller, headers, ["POST promote", &manager])?;
+    if let Some(first) = asked.first(&api).await {
         return Ok(first?.no_content());
     }
-    let member = find(&app, &manager, asked.until).await?;
+    let member = find(&api, &manager, asked.until).await?;
     if member.voter {
         return Ok(no_content(None));
     }
-    let written = record(&app, asked, member.into(), ManagerChange::Promoted).await?;
+    let written = record(&api, asked, member.into(), ManagerChange::Promoted).await?;
     Ok(no_content(written))
 }
 
@@ -158,7 +159,7 @@ pub async fn promote(
     security(("bearer" = ["admin"])),
 )]
 pub async fn transfer(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
@@ -168,20 +169,20 @@ pub async fn transfer(
         false => parse(&body, "{\"to\"?: name or id of a manager}")?,
     };
     let named = to.as_deref().unwrap_or_default();
-    let asked = Asked::new(&app, caller, headers, ["POST leadership", named])?;
-    if let Some(first) = asked.first(&app).await {
+    let asked = Asked::new(&api, caller, headers, ["POST leadership", named])?;
+    if let Some(first) = asked.first(&api).await {
         let first = first?;
-        let led = led_at(&app, first.index)?;
+        let led = led_at(&api, first.index)?;
         return Ok(first.label(Json(led).into_response()));
     }
-    let (member, leads) = next_leader(&app, &asked, to.as_deref()).await?;
+    let (member, leads) = next_leader(&api, &asked, to.as_deref()).await?;
     let answer = api::LeadershipTransfer {
         leader_id: member.id.to_string(),
         leader_name: member.name.clone(),
     };
     let written = match leads {
         true => None,
-        false => record(&app, asked, member, ManagerChange::Led).await?,
+        false => record(&api, asked, member, ManagerChange::Led).await?,
     };
     let answer = Json(answer).into_response();
     Ok(match written {
@@ -192,14 +193,14 @@ pub async fn transfer(
 
 /// Who is to lead, and whether that holds already without anybody having asked for it with this key.
 async fn next_leader(
-    app: &App,
+    api: &Api,
     asked: &Asked,
     to: Option<&str>,
 ) -> Result<(Member, bool), Failure> {
     let key = write::key(&asked.caller, &asked.headers)?;
     let until = asked.until;
     if let Some(key) = &key
-        && let Some(begun) = succession::begun(app, key, until).await?
+        && let Some(begun) = succession::begun(api, key, until).await?
     {
         let member = Member {
             done: begun.led,
@@ -207,14 +208,14 @@ async fn next_leader(
         };
         return Ok((member, false));
     }
-    let leader = app.group.leadership().borrow().leader;
+    let leader = api.group.leadership().borrow().leader;
     let member = match to {
-        Some(to) => find(app, to, until).await?,
-        None => successor(group::observed(app).await.members, leader)?,
+        Some(to) => find(api, to, until).await?,
+        None => successor(group::observed(api).await.members, leader)?,
     };
     let leads = Some(member.id) == leader;
     if let Some(key) = key.filter(|_| !leads) {
-        succession::begin(app, &key, member.id, until).await?;
+        succession::begin(api, &key, member.id, until).await?;
     }
     Ok((member.into(), leads))
 }
@@ -250,13 +251,13 @@ impl Asked {
     /// Refuses a token that is bound to fleets: it does not change the group. And headers with which the change could not be
     /// written down after it was made.
     fn new(
-        app: &App,
+        api: &Api,
         caller: Caller,
         headers: HeaderMap,
         request: [&str; 2],
     ) -> Result<Self, Failure> {
         // Any command that belongs to no fleet will do.
-        app.group.look(|state| caller.may(state, &Command::Tick))?;
+        api.group.look(|state| caller.may(state, &Command::Tick))?;
         write::key(&caller, &headers)?;
         Ok(Self {
             until: deadline(&headers)?,
@@ -271,8 +272,8 @@ impl Asked {
     }
 
     /// What came of it when its key was used before: by now the manager may be gone, or lead already.
-    async fn first(&self, app: &App) -> Option<Result<Written, Failure>> {
-        let first = write::first(app, &self.caller, &self.headers, &self.request()).await?;
+    async fn first(&self, api: &Api) -> Option<Result<Written, Failure>> {
+        let first = write::first(api, &self.caller, &self.headers, &self.request()).await?;
         Some(first.map_err(Failure::from))
     }
 }
@@ -298,20 +299,20 @@ fn successor(members: Vec<MemberStatus>, leader: Option<Uuid>) -> Result<MemberS
 /// Changes the group, then writes the entry that tells of it and keeps the answer for the caller's key. Not in the caller's
 /// task: one that hangs up must not come between the two. `None` where the second was not written; the first is done.
 async fn record(
-    app: &App,
+    api: &Api,
     asked: Asked,
     member: Member,
     change: ManagerChange,
 ) -> Result<Option<Written>, Failure> {
-    let app = app.clone();
+    let api = api.clone();
     let until = asked.until;
     let done = tokio::spawn(async move {
         if !member.done {
-            carry_out(&app, member.id, change, until).await?;
+            carry_out(&api, member.id, change, until).await?;
         }
         let command = changed(member.id, member.name, change, asked.caller.name.clone());
         let (caller, headers) = (&asked.caller, &asked.headers);
-        let told = write::propose(&app, caller, headers, &asked.request(), command).await;
+        let told = write::propose(&api, caller, headers, &asked.request(), command).await;
         Ok::<_, Failure>(
             told.inspect_err(|failure| {
                 tracing::warn!(
@@ -337,15 +338,15 @@ async fn record(
 }
 
 async fn carry_out(
-    app: &App,
+    api: &Api,
     id: Uuid,
     change: ManagerChange,
     until: Instant,
 ) -> Result<(), ChangeError> {
     match change {
-        ManagerChange::Promoted => app.group.promote(id, until).await,
-        ManagerChange::Led => app.group.transfer_leadership(id, until).await,
-        ManagerChange::Removed => match app.group.remove(id, until).await {
+        ManagerChange::Promoted => api.group.promote(id, until).await,
+        ManagerChange::Led => api.group.transfer_leadership(id, until).await,
+        ManagerChange::Removed => match api.group.remove(id, until).await {
             // By an attempt before this one.
             Err(ChangeError::NoSuchManager(_)) => Ok(()),
             removed => removed,
@@ -356,8 +357,8 @@ async fn carry_out(
 }
 
 /// A manager that is out of the group while nothing tells of it: whoever removed it was interrupted.
-fn untold(app: &App, text: &str) -> Option<Member> {
-    app.group.look(|state| {
+fn untold(api: &Api, text: &str) -> Option<Member> {
+    api.group.look(|state| {
         let record = state.managers().find(|it| {
             let is_meant = it.id.to_string() == text || it.name == text;
             is_meant && state.is_removed_manager(it.id)
@@ -371,8 +372,8 @@ fn untold(app: &App, text: &str) -> Option<Member> {
 }
 
 /// Who was given the lead by the entry at `index`.
-fn led_at(app: &App, index: u64) -> Result<api::LeadershipTransfer, Failure> {
-    let found = app.group.look(|state| {
+fn led_at(api: &Api, index: u64) -> Result<api::LeadershipTransfer, Failure> {
+    let found = api.group.look(|state| {
         let led = state
             .events_after((index - 1, u32::MAX))
             .take_while(|it| it.index == index)
@@ -399,18 +400,18 @@ fn no_content(written: Option<Written>) -> Response {
 }
 
 /// By id, or by a name that only one manager has. One that this manager does not know may have been added a moment ago.
-async fn find(app: &App, text: &str, until: Instant) -> Result<MemberStatus, Failure> {
-    match find_here(app, text) {
+async fn find(api: &Api, text: &str, until: Instant) -> Result<MemberStatus, Failure> {
+    match find_here(api, text) {
         Err(missing) if missing.0.status == StatusCode::NOT_FOUND => {
-            read::linearizable(app, until).await?;
-            find_here(app, text)
+            read::linearizable(api, until).await?;
+            find_here(api, text)
         }
         found => found,
     }
 }
 
-fn find_here(app: &App, text: &str) -> Result<MemberStatus, Failure> {
-    let members = app.group.status().members;
+fn find_here(api: &Api, text: &str) -> Result<MemberStatus, Failure> {
+    let members = api.group.status().members;
     let matches: Vec<_> = members
         .into_iter()
         .filter(|it| it.id.to_string() == text || it.node.name == text)

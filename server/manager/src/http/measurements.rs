@@ -1,18 +1,20 @@
 //! What the managers measure, for people: figures and the last hour.
 
+use std::sync::Arc;
+
 use axum::{extract::State, response::Response};
 use krakend_api as api;
 use krakend_domain::Topic;
 use uuid::Uuid;
 
 use super::{
+    Api,
     access::Viewer,
     openapi::common,
     problem::Failure,
     read::{Read, answer, view},
 };
 use crate::{
-    app::App,
     clock::{now_ms, rfc3339},
     measure::{self, Minute, Told, quantile},
 };
@@ -32,13 +34,13 @@ const TOLD: [u64; 2] = [10, 60];
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Managers]).await?;
-    let told = measure::told(&app).await;
-    let members = app.group.status().members;
+    let view = view(&api, &read, &[Topic::Managers]).await?;
+    let told = measure::told(&api.measure).await;
+    let members = api.group.status().members;
     let names = members.into_iter().map(|it| (it.node.name, it.id));
     let body = measurements(&told, names.collect(), now_ms());
     Ok(answer(&view, body))

@@ -1,10 +1,10 @@
+use std::sync::{Arc, atomic::Ordering};
+
 use axum::{
     extract::State,
     http::{HeaderMap, Method, header},
     response::{IntoResponse, Response},
 };
-use std::sync::atomic::Ordering;
-
 use krakend_domain::{LicenseState, NodeState};
 use krakend_raft::StateView;
 use prometheus_client::{
@@ -14,12 +14,13 @@ use prometheus_client::{
 };
 
 use super::{
+    Api,
     access::{Caller, Origin},
     fleet_metrics,
     problem::Failure,
     raft_metrics,
 };
-use crate::{app::App, clock};
+use crate::clock;
 
 /// Prometheus metrics
 // Needs no token where `metrics_open` is set.
@@ -31,17 +32,17 @@ use crate::{app::App, clock};
     security(("bearer" = ["viewer"])),
 )]
 pub async fn metrics(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     origin: Origin,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    if !app.settings.metrics_open {
-        Caller::of(&app, &headers, &Method::GET, origin).await?;
+    if !api.settings.metrics_open {
+        Caller::of(&api, &headers, &Method::GET, origin).await?;
     }
     let mut text = String::new();
     // Writing into a string cannot fail.
-    let _ = encode(&mut text, &registry(&app));
-    fleet_metrics::append(&mut text, &app.group.stale().state);
+    let _ = encode(&mut text, &registry(&api));
+    fleet_metrics::append(&mut text, &api.group.stale().state);
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
 }
@@ -51,12 +52,12 @@ type Counts = Vec<(&'static str, &'static str, u64)>;
 
 /// Requests by what became of them, what waits, and the clocks.
 fn requests(
-    app: &App,
+    api: &Api,
     view: &StateView,
     counts: &mut Counts,
     gauge: &mut impl FnMut(&str, &str, u64),
 ) {
-    let shared = &app.http;
+    let shared = &api.shared;
     let it = &shared.counters;
     for (name, help, counter) in [
         (
@@ -134,7 +135,7 @@ fn requests(
         "Age of the state that this manager would answer from",
         view.staleness_ms,
     );
-    let (own_s, first_node_s, secrets) = super::secret::figures(app, &view.state);
+    let (own_s, first_node_s, secrets) = super::secret::figures(api, &view.state);
     gauge(
         "certificate_left_s",
         "Seconds until this manager's certificate ends",
@@ -166,9 +167,9 @@ fn requests(
 }
 
 /// Other managers' clocks minus this one's, in milliseconds, right within half the round trip.
-fn clock_offsets(app: &App) -> Family<Vec<(String, String)>, Gauge> {
+fn clock_offsets(api: &Api) -> Family<Vec<(String, String)>, Gauge> {
     let offsets = Family::<Vec<(String, String)>, Gauge>::default();
-    for reading in app.group.clocks().readings {
+    for reading in api.group.clocks().readings {
         offsets
             .get_or_create(&vec![("manager".into(), reading.id.to_string())])
             .set(reading.ahead_ms);
@@ -176,16 +177,16 @@ fn clock_offsets(app: &App) -> Family<Vec<(String, String)>, Gauge> {
     offsets
 }
 
-fn registry(app: &App) -> Registry {
+fn registry(api: &Api) -> Registry {
     let mut registry = Registry::with_prefix("krakend_cluster");
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         registry.register(name, help, gauge);
     };
-    let view = app.group.stale();
-    let status = app.group.status();
-    let me = app.group.identity().manager_id;
+    let view = api.group.stale();
+    let status = api.group.status();
+    let me = api.group.identity().manager_id;
     gauge("raft_term", "Term that this manager knows", view.term);
     gauge(
         "raft_is_leader",
@@ -231,7 +232,7 @@ fn registry(app: &App) -> Registry {
     gauge(
         "license_verified",
         "1 while this manager's key verifies the installed licence, or none is installed",
-        u64::from(crate::licensing::verifies(app)),
+        u64::from(crate::licensing::verifies(&api.licensing)),
     );
     if let Some(record) = view.state.license() {
         gauge(
@@ -248,7 +249,7 @@ fn registry(app: &App) -> Registry {
     gauge(
         "nodes_waiting_for_seat",
         "Nodes that this leader refused a seat lately",
-        app.sessions.waiting().len() as u64,
+        api.nodes.sessions.waiting().len() as u64,
     );
     gauge(
         "nodes_gossip_blocked",
@@ -270,8 +271,8 @@ fn registry(app: &App) -> Registry {
         u64::from(backup.failing.is_some()),
     );
     let mut counts = Counts::new();
-    requests(app, &view, &mut counts, &mut gauge);
-    let counters = app.gossip.counters();
+    requests(api, &view, &mut counts, &mut gauge);
+    let counters = api.gossip.counters();
     counts.push((
         "gossip_packets_refused",
         "Gossip packets with a bad MAC",
@@ -292,7 +293,7 @@ fn registry(app: &App) -> Registry {
         "How far gossip doubts this manager's own speed: 0 not at all, 8 the most",
         counters.health,
     );
-    let members = app.gossip.members();
+    let members = api.gossip.members();
     let alive = members.iter().filter(|it| it.state.is_active()).count();
     gauge(
         "gossip_members_alive",
@@ -333,11 +334,11 @@ fn registry(app: &App) -> Registry {
             .set(count as i64);
     }
     registry.register("nodes", "Nodes by state", nodes);
-    raft_metrics::register(app, &view, &mut registry);
+    raft_metrics::register(api, &view, &mut registry);
     registry.register(
         "clock_offset_ms",
         "Other managers' clocks minus this one's",
-        clock_offsets(app),
+        clock_offsets(api),
     );
     registry
 }

@@ -13,7 +13,6 @@ mod deadline;
 mod difference;
 mod discovery;
 mod document;
-mod ended;
 mod endpoints;
 mod event_filter;
 mod event_stream;
@@ -32,7 +31,6 @@ mod known;
 mod large;
 mod last_minutes;
 mod licensing;
-mod limits;
 mod managers;
 mod measurements;
 mod metrics;
@@ -60,10 +58,12 @@ mod threads;
 mod ticket;
 mod tokens;
 mod twins;
-mod watch;
 mod write;
 
-use std::net::IpAddr;
+use std::{
+    net::IpAddr,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use anyhow::Context;
 use axum::{
@@ -74,50 +74,68 @@ use axum::{
     response::Response,
     routing::{MethodRouter, delete, get, post, put},
 };
+use krakend_gossip::Gossip;
 use krakend_proto::guests::Guests;
+use krakend_raft::GroupHandle;
 use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
-use crate::app::App;
+use crate::{
+    licensing::Licensing, measure::Measure, nodes::NodePort, settings::Settings, trust::Trust,
+    watch::Watch,
+};
 
-pub use ended::Ended;
 pub use known::answer as answer_known;
 pub use last_minutes::answer as answer_last_minutes;
 pub use present::license_of;
-pub use problem::Failure;
-pub use read::find;
 pub use shared::Shared;
 pub use stall::bind;
 
 /// Largest request body, in bytes.
 pub const MAX_BODY_BYTES: usize = 2 << 20;
 
+/// What the handlers work with.
+pub struct Api {
+    pub settings: Arc<Settings>,
+    pub group: GroupHandle,
+    pub gossip: Gossip,
+    pub trust: Arc<Trust>,
+    pub nodes: Arc<NodePort>,
+    pub licensing: Arc<Licensing>,
+    pub measure: Arc<Measure>,
+    pub watch: Arc<Watch>,
+    /// The manager is not ready before this is set.
+    pub has_admin_token: Arc<AtomicBool>,
+    pub shared: Shared,
+    pub stop: CancellationToken,
+}
+
 /// Serves until the manager stops.
-pub async fn serve(app: App, listener: TcpListener) -> anyhow::Result<()> {
-    let stop = app.stop.clone();
-    tokio::spawn(watch::run(app.clone()));
-    let certificates = match app.settings.https.is_on() {
+pub async fn serve(api: Arc<Api>, listener: TcpListener) -> anyhow::Result<()> {
+    let stop = api.stop.clone();
+    let certificates = match api.settings.https.is_on() {
         false => None,
-        true => Some(https::certificates(&app)?),
+        true => Some(https::certificates(&api)?),
     };
-    let service = router(app.clone());
+    let service = router(api.clone());
     let guests = Guests::by_open_files();
     threads::run(listener, stop.clone(), move |dealt| {
-        let (app, service, certificates) = (app.clone(), service.clone(), certificates.clone());
+        let (api, service, certificates) = (api.clone(), service.clone(), certificates.clone());
         let guests = guests.clone();
         async move {
-            let dropped = app.http.counters.readers_dropped.clone();
+            let dropped = api.shared.counters.readers_dropped.clone();
             let address = dealt.address();
             let listener = match certificates {
                 None => stall::Guarded::plain(dealt, guests, dropped),
                 Some(certificates) => {
-                    let ready = https::start(&app, (dealt, guests), certificates);
+                    let ready = https::start(&api, (dealt, guests), certificates);
                     stall::Guarded::tls(ready, address, dropped)
                 }
             };
             let service = service.into_make_service_with_connect_info::<stall::Peer>();
             axum::serve(listener, service)
-                .with_graceful_shutdown(app.stop.clone().cancelled_owned())
+                .with_graceful_shutdown(api.stop.clone().cancelled_owned())
                 .await
                 .context("serve")
         }
@@ -127,9 +145,9 @@ pub async fn serve(app: App, listener: TcpListener) -> anyhow::Result<()> {
 }
 
 /// A path with what is answered there.
-type Route = (&'static str, MethodRouter<App>);
+type Route = (&'static str, MethodRouter<Arc<Api>>);
 
-fn router(app: App) -> Router {
+fn router(api: Arc<Api>) -> Router {
     let of = |routes: Vec<Route>| {
         let routes = routes.into_iter();
         routes.fold(Router::new(), |all, (path, methods)| {
@@ -148,7 +166,7 @@ fn router(app: App) -> Router {
         .layer(middleware::from_fn(compression::compress))
         .layer(RequestBodyTimeoutLayer::new(stall::LIMIT))
         .layer(middleware::from_fn(stall::attend))
-        .with_state(app)
+        .with_state(api)
 }
 
 /// What takes a whole configuration.

@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use axum::{
     extract::{Path, Query, State},
     http::HeaderMap,
@@ -10,6 +12,7 @@ use utoipa::IntoParams;
 use uuid::Uuid;
 
 use super::{
+    Api,
     access::{Operator, Viewer},
     configuration::fleet_name,
     openapi::common,
@@ -18,7 +21,7 @@ use super::{
     read::{Read, answer, view},
     write,
 };
-use crate::{app::App, clock::rfc3339};
+use crate::clock::rfc3339;
 
 const MAX_PAGE: usize = 1_000;
 
@@ -50,12 +53,12 @@ pub struct ListQuery {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     Query(query): Query<ListQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Nodes]).await?;
+    let view = view(&api, &read, &[Topic::Nodes]).await?;
     let after = query.cursor.as_deref().map(parse_id).transpose()?;
     let limit = query.limit.unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE);
     let fleet = query.fleet.as_deref().map(fleet_name).transpose()?;
@@ -73,7 +76,7 @@ pub async fn list(
         .nodes()
         .filter(wanted)
         .take(limit + 1)
-        .map(|node| present::node(&app, &view.state, node))
+        .map(|node| present::node(&api, &view.state, node))
         .collect();
     let more = nodes.len() > limit;
     nodes.truncate(limit);
@@ -124,12 +127,12 @@ fn has(node: &krakend_domain::NodeRecord, text: &str) -> bool {
 }
 
 /// The first page of a fleet, for the dashboard's live messages.
-pub fn first_page(app: &App, state: &ClusterState, fleet: &FleetName) -> api::NodeList {
+pub fn first_page(api: &Api, state: &ClusterState, fleet: &FleetName) -> api::NodeList {
     let mut records = state.nodes_of(fleet);
     let nodes: Vec<_> = records
         .by_ref()
         .take(MAX_PAGE)
-        .map(|node| present::node(app, state, node))
+        .map(|node| present::node(api, state, node))
         .collect();
     let more = records.next().is_some();
     let next_cursor = nodes.last().filter(|_| more).map(|node| node.id.clone());
@@ -150,22 +153,22 @@ pub fn first_page(app: &App, state: &ClusterState, fleet: &FleetName) -> api::No
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     Path(id): Path<String>,
     read: Read,
 ) -> Result<Response, Failure> {
     let id = parse_id(&id)?;
-    let view = view(&app, &read, &[Topic::Nodes]).await?;
+    let view = view(&api, &read, &[Topic::Nodes]).await?;
     let node = view.state.node(id);
     let node = node.ok_or_else(|| Failure::not_found(unknown(&view.state, id)))?;
-    let known = app.gossip.acquaintance(id.0);
+    let known = api.gossip.acquaintance(id.0);
     let body = api::Node {
         gossip: known.map(|it| api::NodeGossip {
             incarnation: it.incarnation,
             round_trip_ms: it.round_trip_ms,
         }),
-        ..present::node(&app, &view.state, node)
+        ..present::node(&api, &view.state, node)
     };
     Ok(answer(&view, body))
 }
@@ -196,7 +199,7 @@ fn unknown(state: &ClusterState, id: NodeId) -> String {
     security(("bearer" = ["operator"])),
 )]
 pub async fn remove(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -207,7 +210,7 @@ pub async fn remove(
         hold_seat: false,
     };
     let request: [&[u8]; 2] = [b"DELETE node", id.as_bytes()];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     Ok(written.no_content())
 }
 

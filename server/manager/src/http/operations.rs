@@ -1,6 +1,9 @@
 //! What operators do with single nodes, and the logs of nodes and of this manager.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     Json,
@@ -16,17 +19,14 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
+    Api,
     access::{Admin, Caller, Operator},
     nodes::parse_id,
     openapi::common,
     problem::Failure,
     read, write,
 };
-use crate::{
-    app::App,
-    clock,
-    nodes::{AskNodeError, ask_node},
-};
+use crate::{clock, nodes::ask_node, relay::AskNodeError};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 const MAX_LINES: u32 = 2_000;
@@ -84,7 +84,7 @@ impl From<AskNodeError> for Failure {
     security(("bearer" = ["operator"])),
 )]
 pub async fn drain(
-    state: State<App>,
+    state: State<Arc<Api>>,
     caller: Operator,
     path: Path<String>,
     headers: HeaderMap,
@@ -102,7 +102,7 @@ pub async fn drain(
     security(("bearer" = ["operator"])),
 )]
 pub async fn undrain(
-    state: State<App>,
+    state: State<Arc<Api>>,
     caller: Operator,
     path: Path<String>,
     headers: HeaderMap,
@@ -111,7 +111,7 @@ pub async fn undrain(
 }
 
 async fn set_draining(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -124,7 +124,7 @@ async fn set_draining(
     };
     let what: &[u8] = if draining { b"drain" } else { b"undrain" };
     let request: [&[u8]; 3] = [b"POST node", id.as_bytes(), what];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     Ok(written.no_content())
 }
 
@@ -144,18 +144,18 @@ async fn set_draining(
     security(("bearer" = ["operator"])),
 )]
 pub async fn log(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Path(id): Path<String>,
     Query(query): Query<LogQuery>,
 ) -> Result<Json<api::NodeLog>, Failure> {
-    let node_id = known(&app, &id).await?;
+    let node_id = known(&api, &id).await?;
     let after = query.after()?;
     let question = Question::ReadLog(ReadLog {
         lines: query.lines(),
         after: after.map_or_else(String::new, |it| it.to_string()),
     });
-    let answer = ask_node(&app, node_id, question, ANSWER_WITHIN).await?;
+    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
     if !answer.problem.is_empty() {
         return Err(refused(&answer.problem));
     }
@@ -189,13 +189,13 @@ pub async fn log(
     security(("bearer" = ["operator"])),
 )]
 pub async fn document(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Path(id): Path<String>,
 ) -> Result<Response, Failure> {
-    let node_id = known(&app, &id).await?;
+    let node_id = known(&api, &id).await?;
     let question = Question::ReadDocument(ReadDocument {});
-    let answer = ask_node(&app, node_id, question, ANSWER_WITHIN).await?;
+    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
     if !answer.problem.is_empty() {
         return Err(refused(&answer.problem));
     }
@@ -222,13 +222,13 @@ pub async fn document(
     security(("bearer" = ["operator"])),
 )]
 pub async fn node_log_level(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Path(id): Path<String>,
 ) -> Result<Json<api::LogLevel>, Failure> {
-    let node_id = known(&app, &id).await?;
+    let node_id = known(&api, &id).await?;
     let question = Question::ReadLogLevel(ReadLogLevel {});
-    let answer = ask_node(&app, node_id, question, ANSWER_WITHIN).await?;
+    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
     if !answer.problem.is_empty() {
         return Err(refused(&answer.problem));
     }
@@ -252,25 +252,25 @@ pub async fn node_log_level(
     security(("bearer" = ["operator"])),
 )]
 pub async fn set_node_log_level(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(id): Path<String>,
     headers: HeaderMap,
     Json(wanted): Json<api::LogLevel>,
 ) -> Result<Json<api::LogLevel>, Failure> {
-    let node_id = known(&app, &id).await?;
-    let state = app.group.stale().state;
+    let node_id = known(&api, &id).await?;
+    let state = api.group.stale().state;
     caller.may_change_node(&state, node_id)?;
     let name = state.node(node_id).map_or(id, |node| node.name.clone());
     let level = wanted.level.unwrap_or_default();
     let question = Question::SetLogLevel(SetLogLevel { level });
-    let answer = ask_node(&app, node_id, question, ANSWER_WITHIN).await?;
+    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
     if !answer.problem.is_empty() {
         return Err(Failure::bad_request("bad-log-level", answer.problem));
     }
     let level = answer.level;
     tracing::info!("{} set the log level of {name} to {level}", caller.name);
-    note_level(&app, &caller, &headers, (name, &level)).await;
+    note_level(&api, &caller, &headers, (name, &level)).await;
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
@@ -284,7 +284,7 @@ pub async fn set_node_log_level(
     security(("bearer" = ["operator"])),
 )]
 pub async fn manager_log(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(_): Operator,
     Query(query): Query<LogQuery>,
 ) -> Result<Json<api::ManagerLog>, Failure> {
@@ -296,7 +296,7 @@ pub async fn manager_log(
         message: line.message,
     });
     Ok(Json(api::ManagerLog {
-        manager: app.settings.name.clone(),
+        manager: api.settings.name.clone(),
         lines: lines.collect(),
         last: Some(part.place.to_string()),
         missed: part.missed,
@@ -326,7 +326,7 @@ pub async fn log_level(Operator(_): Operator) -> Json<api::LogLevel> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn set_log_level(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     Json(wanted): Json<api::LogLevel>,
@@ -335,16 +335,16 @@ pub async fn set_log_level(
     let level = krakend_log::set_level(&wanted.level.unwrap_or_default())
         .map_err(|error| Failure::bad_request("bad-log-level", error.to_string()))?;
     tracing::info!("{} set the log level to {level}", caller.name);
-    let manager = app.settings.name.clone();
-    note_level(&app, &caller, &headers, (manager, &level)).await;
+    let manager = api.settings.name.clone();
+    note_level(&api, &caller, &headers, (manager, &level)).await;
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
 /// It is set already, so a trail that cannot be written now does not fail the request: levels are changed above all
 /// while something is wrong.
-async fn note_level(app: &App, caller: &Caller, headers: &HeaderMap, (of, level): (String, &str)) {
+async fn note_level(api: &Api, caller: &Caller, headers: &HeaderMap, (of, level): (String, &str)) {
     let what = ("set-log-level", of.clone(), Some(level.to_owned()));
-    if let Err(failure) = write::note(app, caller, headers, what).await {
+    if let Err(failure) = write::note(api, caller, headers, what).await {
         let reason = &failure.0.detail;
         tracing::warn!(
             "the log level of {of} is {level}, and the audit trail does not say so: {reason}"
@@ -357,10 +357,10 @@ fn refused(problem: &str) -> Failure {
 }
 
 /// A node that the group knows.
-pub(super) async fn known(app: &App, id: &str) -> Result<NodeId, Failure> {
+pub(super) async fn known(api: &Api, id: &str) -> Result<NodeId, Failure> {
     let node_id = parse_id(id)?;
     let until = Instant::now() + ANSWER_WITHIN;
-    let found = read::find(app, until, |state| state.node(node_id).map(|node| node.id)).await?;
+    let found = read::find(api, until, |state| state.node(node_id).map(|node| node.id)).await?;
     found.ok_or_else(|| {
         Failure::new(
             StatusCode::NOT_FOUND,

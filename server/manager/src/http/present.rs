@@ -6,8 +6,8 @@ use krakend_domain::{
     NodeRecord, NodeState, RecentSample, Role, Sketch, VersionRecord,
 };
 
-use super::access::Caller;
-use crate::{app::App, clock::rfc3339};
+use super::{Api, access::Caller};
+use crate::clock::rfc3339;
 
 pub fn session(caller: &Caller) -> api::Session {
     api::Session {
@@ -25,7 +25,7 @@ pub fn role(role: Role) -> api::Role {
     }
 }
 
-pub fn node(app: &App, state: &ClusterState, node: &NodeRecord) -> api::Node {
+pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
     let newest = state
         .newest_version(&node.fleet)
         .map(|version| version.number);
@@ -33,8 +33,8 @@ pub fn node(app: &App, state: &ClusterState, node: &NodeRecord) -> api::Node {
     let silent = !matches!(node.state, NodeState::Active);
     let last = recent.and_then(|recent| recent.back()).filter(|_| !silent);
     let applied = node.applied.as_ref();
-    let twins = super::twins::of(app, node.id);
-    let heard = app.sessions.heard_ms_ago(node.id);
+    let twins = super::twins::of(api, node.id);
+    let heard = api.nodes.sessions.heard_ms_ago(node.id);
     let heard_ms = heard.map(|ago| crate::clock::now_ms().saturating_sub(ago));
     api::Node {
         id: node.id.to_string(),
@@ -44,7 +44,7 @@ pub fn node(app: &App, state: &ClusterState, node: &NodeRecord) -> api::Node {
         state_since: rfc3339(node.state_since_ms),
         removal_reason: removal_reason(state, node),
         down_at: (node.state == NodeState::Unreachable)
-            .then(|| rfc3339(node.state_since_ms + app.settings.grace_ms)),
+            .then(|| rfc3339(node.state_since_ms + api.settings.grace_ms)),
         gateway_address: node.gateway_address.clone(),
         gossip_address: node.gossip_address.clone(),
         gateway: gateway(node.gateway),
@@ -59,7 +59,7 @@ pub fn node(app: &App, state: &ClusterState, node: &NodeRecord) -> api::Node {
         refusal: newest
             .and_then(|number| node.refusal_of(number))
             .map(|refusal| refusal.text.clone()),
-        ready: app.sessions.info(node.id).map(|info| info.ready),
+        ready: api.nodes.sessions.info(node.id).map(|info| info.ready),
         holds_seat: node
             .seat
             .is_taken(state.decision_time(crate::clock::decide_ms(state))),
@@ -91,7 +91,7 @@ pub fn node(app: &App, state: &ClusterState, node: &NodeRecord) -> api::Node {
             gossip_address: it.gossip_address.clone(),
             returns: it.returns,
         }),
-        session_manager: heard_ms.map(|_| app.settings.name.clone()),
+        session_manager: heard_ms.map(|_| api.settings.name.clone()),
         heard_at: heard_ms.map(rfc3339),
         gossip: None,
     }

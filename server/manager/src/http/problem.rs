@@ -7,6 +7,7 @@ use krakend_domain::Rejected;
 use krakend_raft::{ProposeError, ReadError};
 
 use super::problem_types;
+use crate::limits::TooMany;
 
 /// An error answer (RFC 9457).
 #[derive(Debug)]
@@ -197,6 +198,14 @@ impl From<ProposeError> for Failure {
                 ),
             ),
         }
+    }
+}
+
+impl From<TooMany> for Failure {
+    fn from(limit: TooMany) -> Self {
+        let mut failure = Self::new(StatusCode::TOO_MANY_REQUESTS, limit.kind, limit.detail);
+        failure.0.retry_after_s = Some(limit.retry_after_s);
+        failure
     }
 }
 

@@ -9,8 +9,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::group;
-use crate::app::App;
+use super::{Api, group};
 
 type Labels = Vec<(String, String)>;
 
@@ -18,35 +17,35 @@ type Labels = Vec<(String, String)>;
 const BOUNDS_MS: [u64; 11] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 5_000];
 
 /// Log, members, leaders, fsyncs, alarms. What only the leader knows is left out elsewhere.
-pub fn register(app: &App, view: &StateView, registry: &mut Registry) {
-    let status = app.group.status();
+pub fn register(api: &Api, view: &StateView, registry: &mut Registry) {
+    let status = api.group.status();
     log(&status, registry);
     members(&status, registry);
     registry.register(
         "log_fsync_seconds",
         "How long fsyncs of the log took",
-        Histogram(app.group.syncs()),
+        Histogram(api.group.syncs()),
     );
     registry.register(
         "raft_commit_seconds",
         "How long commits of this manager as leader took",
-        Histogram(app.group.commits()),
+        Histogram(api.group.commits()),
     );
     number(
         registry,
         "raft_state_bytes",
         "What the applied state's records take, uncompressed",
-        app.group.state_bytes(),
+        api.group.state_bytes(),
     );
-    disk(&app.group.disk(), registry);
+    disk(&api.group.disk(), registry);
     let changes: Counter = Counter::default();
-    changes.inc_by(app.group.leader_changes());
+    changes.inc_by(api.group.leader_changes());
     registry.register(
         "raft_leader_changes",
         "Leaders that this manager has seen",
         changes,
     );
-    let confirmations = app.group.confirmations();
+    let confirmations = api.group.confirmations();
     let rounds = Family::<Labels, Counter>::default();
     for (by, count) in [
         ("votes", confirmations.by_votes),
@@ -62,7 +61,7 @@ pub fn register(app: &App, view: &StateView, registry: &mut Registry) {
         rounds,
     );
     let alarms = Family::<Labels, Gauge>::default();
-    for alarm in group::all_alarms(app, view) {
+    for alarm in group::all_alarms(api, view) {
         alarms
             .get_or_create(&vec![("kind".into(), alarm.kind)])
             .set(1);

@@ -1,6 +1,9 @@
 //! Reads: linearizable unless asked otherwise, always labelled; with `index` they wait for a change.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     extract::{FromRequestParts, Query},
@@ -11,8 +14,8 @@ use krakend_domain::{ClusterState, Topic};
 use krakend_raft::StateView;
 use serde::{Deserialize, Serialize};
 
-use super::{conditional, deadline::deadline, problem::Failure, shared::count, watch::newest};
-use crate::app::App;
+use super::{Api, conditional, deadline::deadline, problem::Failure, shared::count};
+use crate::watch::newest;
 
 /// How long a blocking read waits when it does not say.
 const DEFAULT_WAIT: Duration = Duration::from_secs(5 * 60);
@@ -45,10 +48,10 @@ struct Asked {
     wait: Option<String>,
 }
 
-impl FromRequestParts<App> for Read {
+impl FromRequestParts<Arc<Api>> for Read {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, _: &App) -> Result<Self, Failure> {
+    async fn from_request_parts(parts: &mut Parts, _: &Arc<Api>) -> Result<Self, Failure> {
         let asked = Query::<Asked>::try_from_uri(&parts.uri)
             .map_err(|error| Failure::bad_request("bad-query", error.body_text()))?;
         Self::parse(&asked.0, &parts.headers)
@@ -118,13 +121,13 @@ pub fn parse_wait(text: &str) -> Result<Duration, Failure> {
 }
 
 /// The state to answer from: as fresh as asked, and changed in one of `topics` since the reader's index.
-pub async fn view(app: &App, read: &Read, topics: &[Topic]) -> Result<StateView, Failure> {
+pub async fn view(api: &Api, read: &Read, topics: &[Topic]) -> Result<StateView, Failure> {
     let Some(after) = read.after else {
-        return fresh(app, read.consistency, read.deadline).await;
+        return fresh(api, read.consistency, read.deadline).await;
     };
     // Followed before the first look, so that nothing falls in between.
-    let changed = app.http.watch.beyond(topics, after);
-    let view = fresh(app, read.consistency, read.deadline).await?;
+    let changed = api.watch.beyond(topics, after);
+    let view = fresh(api, read.consistency, read.deadline).await?;
     if newest(&view, topics) > after {
         return Ok(view);
     }
@@ -132,28 +135,28 @@ pub async fn view(app: &App, read: &Read, topics: &[Topic]) -> Result<StateView,
         return Err(ahead(after, view.applied_index));
     }
     drop(view);
-    let _place = app.http.waiting.enter().ok_or_else(|| {
+    let _place = api.shared.waiting.enter().ok_or_else(|| {
         Failure::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-waiting",
             format!(
                 "{} reads wait on this manager already: ask another one, or later",
-                app.http.waiting.limit()
+                api.shared.waiting.limit()
             ),
         )
     })?;
     let wait = read.wait + read.wait.mul_f64(rand::random::<f64>()) / JITTER;
     tokio::select! {
-        () = changed => here(app),
+        () = changed => here(api),
         () = tokio::time::sleep(wait) => {
             let deadline = Instant::now() + read.deadline.saturating_duration_since(Instant::now()).max(MIN_LAST_LOOK);
-            let view = fresh(app, read.consistency, deadline).await?;
+            let view = fresh(api, read.consistency, deadline).await?;
             match view.applied_index < after {
                 true => Err(behind(after, view.applied_index)),
                 false => Ok(view),
             }
         }
-        () = app.stop.cancelled() => Err(stopping()),
+        () = api.stop.cancelled() => Err(stopping()),
     }
 }
 
@@ -161,48 +164,48 @@ pub async fn view(app: &App, read: &Read, topics: &[Topic]) -> Result<StateView,
 const MIN_LAST_LOOK: Duration = Duration::from_secs(5);
 
 /// The state with everything that was acknowledged before.
-pub async fn linearizable(app: &App, deadline: Instant) -> Result<StateView, Failure> {
-    fresh(app, Consistency::Linearizable, deadline).await
+pub async fn linearizable(api: &Api, deadline: Instant) -> Result<StateView, Failure> {
+    fresh(api, Consistency::Linearizable, deadline).await
 }
 
 /// What this manager's state has of something, or else the group's newest one: another manager may have made it a moment ago, so
 /// nothing is called unknown before.
 pub async fn find<T>(
-    app: &App,
+    api: &Api,
     until: Instant,
     look: impl Fn(&ClusterState) -> Option<T>,
 ) -> Result<Option<T>, Failure> {
-    let known = app.group.look(&look);
+    let known = api.group.look(&look);
     if known.is_some() {
         return Ok(known);
     }
-    linearizable(app, until).await?;
-    Ok(app.group.look(&look))
+    linearizable(api, until).await?;
+    Ok(api.group.look(&look))
 }
 
 /// The state as this manager has it, unless it is known to be wrong.
-pub fn here(app: &App) -> Result<StateView, Failure> {
-    match app.group.is_quarantined() {
+pub fn here(api: &Api) -> Result<StateView, Failure> {
+    match api.group.is_quarantined() {
         true => Err(krakend_raft::ReadError::Quarantined.into()),
-        false => Ok(app.group.stale()),
+        false => Ok(api.group.stale()),
     }
 }
 
 async fn fresh(
-    app: &App,
+    api: &Api,
     consistency: Consistency,
     deadline: Instant,
 ) -> Result<StateView, Failure> {
-    let counters = &app.http.counters;
+    let counters = &api.shared.counters;
     if consistency == Consistency::Stale {
-        let view = here(app)?;
+        let view = here(api)?;
         count(&counters.reads_stale);
         return Ok(view);
     }
-    if !app.group.leadership().borrow().is_me {
+    if !api.group.leadership().borrow().is_me {
         count(&counters.reads_forwarded);
     }
-    match app.group.linearizable(deadline).await {
+    match api.group.linearizable(deadline).await {
         Ok(view) => {
             count(&counters.reads_linearizable);
             Ok(view)

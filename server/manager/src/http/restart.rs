@@ -1,6 +1,6 @@
 //! The restart of a node's gateway, once for an Idempotency-Key.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json,
@@ -13,6 +13,7 @@ use krakend_domain::{Command, EventKind, NodeId};
 use krakend_proto::node::{Restart, question::Question};
 
 use super::{
+    Api,
     access::{Caller, Operator},
     nodes::parse_id,
     openapi::common,
@@ -20,10 +21,7 @@ use super::{
     problem::Failure,
     write,
 };
-use crate::{
-    app::App,
-    nodes::{AskNodeError, ask_node},
-};
+use crate::{nodes::ask_node, relay::AskNodeError};
 
 /// A restart waits until the new gateway is healthy.
 const WITHIN: Duration = Duration::from_secs(45);
@@ -40,7 +38,7 @@ const WITHIN: Duration = Duration::from_secs(45);
     security(("bearer" = ["operator"])),
 )]
 pub async fn restart(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(id): Path<String>,
     headers: HeaderMap,
@@ -48,15 +46,15 @@ pub async fn restart(
     let node_id = parse_id(&id)?;
     write::check(&caller, &headers)?;
     let subject = node_id.0.to_string();
-    if let Some(first) = write::first(&app, &caller, &headers, &request(&subject)).await {
+    if let Some(first) = write::first(&api, &caller, &headers, &request(&subject)).await {
         let first = first.map_err(Failure::from)?;
-        let restarted = restarted_at(&app, node_id, first.index)?;
+        let restarted = restarted_at(&api, node_id, first.index)?;
         return Ok(first.label(Json(restarted).into_response()));
     }
-    known(&app, &id).await?;
-    caller.may_change_node(&app.group.stale().state, node_id)?;
+    known(&api, &id).await?;
+    caller.may_change_node(&api.group.stale().state, node_id)?;
     // Not in the caller's task: one that hangs up must not come between the restart and the entry that tells of it.
-    let done = tokio::spawn(restart_and_tell(app, caller, headers, node_id)).await;
+    let done = tokio::spawn(restart_and_tell(api, caller, headers, node_id)).await;
     let took_ms = done.map_err(|error| {
         let kind = "unexpected";
         Failure::new(StatusCode::INTERNAL_SERVER_ERROR, kind, error.to_string())
@@ -74,12 +72,12 @@ fn request(subject: &str) -> [&[u8]; 2] {
 
 /// How long it took, in milliseconds.
 async fn restart_and_tell(
-    app: App,
+    api: Arc<Api>,
     caller: Caller,
     mut headers: HeaderMap,
     node_id: NodeId,
 ) -> Result<u64, Failure> {
-    let asked = ask_node(&app, node_id, Question::Restart(Restart {}), WITHIN).await;
+    let asked = ask_node(&api.nodes, node_id, Question::Restart(Restart {}), WITHIN).await;
     let problem = match &asked {
         Ok(answer) => (!answer.problem.is_empty()).then(|| answer.problem.clone()),
         Err(error) => Some(error.to_string()),
@@ -88,7 +86,7 @@ async fn restart_and_tell(
         // The key is not used up: a retry is to restart it.
         headers.remove("idempotency-key");
     }
-    tell(&app, node_id, &caller, &headers, problem.clone()).await;
+    tell(&api, node_id, &caller, &headers, problem.clone()).await;
     let answer = asked?;
     match problem {
         None => Ok(answer.took_ms),
@@ -111,7 +109,7 @@ fn not_restarted(detail: String) -> Failure {
 
 /// The event. It says what happened already: when it cannot be written, the log has it.
 async fn tell(
-    app: &App,
+    api: &Api,
     node_id: NodeId,
     caller: &Caller,
     headers: &HeaderMap,
@@ -125,7 +123,7 @@ async fn tell(
         problem,
     };
     let id = node_id.0.to_string();
-    let written = write::propose(app, caller, headers, &request(&id), command).await;
+    let written = write::propose(api, caller, headers, &request(&id), command).await;
     if let Err(failure) = written {
         let reason = &failure.0.detail;
         tracing::warn!("{by} restarted the gateway of {id}, and no event says so: {reason}");
@@ -133,8 +131,8 @@ async fn tell(
 }
 
 /// What came of the restart that the entry at `index` tells of.
-fn restarted_at(app: &App, node_id: NodeId, index: u64) -> Result<api::NodeRestart, Failure> {
-    let told = app.group.look(|state| {
+fn restarted_at(api: &Api, node_id: NodeId, index: u64) -> Result<api::NodeRestart, Failure> {
+    let told = api.group.look(|state| {
         let mut told = state
             .events_after((index - 1, u32::MAX))
             .take_while(|it| it.index == index);

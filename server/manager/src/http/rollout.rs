@@ -1,6 +1,9 @@
 //! How far a fleet's nodes are with a version, and waiting for them.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     extract::{Path, Query, State},
@@ -14,6 +17,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
+    Api,
     access::Viewer,
     configuration::{existing, fleet_name},
     openapi::common,
@@ -21,7 +25,7 @@ use super::{
     problem::Failure,
     read::{Read, answer, parse_wait, view},
 };
-use crate::{app::App, clock::rfc3339};
+use crate::clock::rfc3339;
 
 /// Which version, and for how long to wait.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -51,7 +55,7 @@ pub struct RolloutQuery {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     Path(fleet): Path<String>,
     Query(query): Query<RolloutQuery>,
@@ -64,7 +68,7 @@ pub async fn show(
         _ => None,
     };
     let number = query.version;
-    let seen = view(&app, &read, &TOPICS).await?;
+    let seen = view(&api, &read, &TOPICS).await?;
     existing(&seen.state, &fleet)?;
     let found = |view: &StateView| {
         let newest = view.state.fleet(&fleet).map_or(0, |fleet| fleet.newest);
@@ -82,29 +86,29 @@ pub async fn show(
     let Some(until) = until.filter(|_| shown.state == api::RolloutState::InProgress) else {
         return Ok(answer(&seen, shown));
     };
-    let _place = app.http.waiting.enter().ok_or_else(|| {
+    let _place = api.shared.waiting.enter().ok_or_else(|| {
         Failure::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-waiting",
             format!(
                 "{} reads wait on this manager already: ask another one, or later",
-                app.http.waiting.limit()
+                api.shared.waiting.limit()
             ),
         )
     })?;
     let mut last = seen.applied_index;
     drop(seen);
     while shown.state == api::RolloutState::InProgress {
-        let changed = app.http.watch.beyond(&TOPICS, last);
+        let changed = api.watch.beyond(&TOPICS, last);
         let left = until.saturating_duration_since(Instant::now());
         tokio::select! {
             () = changed => {}
             () = tokio::time::sleep(left) => {}
-            () = app.stop.cancelled() => break,
+            () = api.stop.cancelled() => break,
         }
         // Nodes come in crowds; a look at each of them would be as many looks as nodes.
         tokio::time::sleep(TOGETHER).await;
-        let view = app.group.stale();
+        let view = api.group.stale();
         let version = view.state.version(&fleet, number);
         let Some(version) = version else { break };
         shown = rollout(&view.state, version);
@@ -114,7 +118,7 @@ pub async fn show(
         }
     }
     // Linearizable once more where it was asked for: what is reported as done must be.
-    let end = view(&app, &read.now(), &TOPICS).await?;
+    let end = view(&api, &read.now(), &TOPICS).await?;
     let version = end.state.version(&fleet, number);
     if let Some(version) = version {
         shown = rollout(&end.state, version);

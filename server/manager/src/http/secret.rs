@@ -1,5 +1,7 @@
 //! Which group secrets are held and used, and the change from one to the next.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Bytes,
@@ -17,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::{
+    Api,
     access::{Admin, Viewer},
     known,
     openapi::common,
@@ -25,7 +28,6 @@ use super::{
     write,
 };
 use crate::{
-    app::App,
     clock::{self, rfc3339},
     trust::Held,
 };
@@ -51,25 +53,25 @@ struct Rotate {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
     let topics = [Topic::Managers, Topic::Nodes, Topic::Tokens];
-    let view = view(&app, &read, &topics).await?;
-    let told = known::secrets(&app).await;
-    let body = told.unwrap_or_else(|| status(&app, &view.state));
+    let view = view(&api, &read, &topics).await?;
+    let told = known::secrets(&api).await;
+    let body = told.unwrap_or_else(|| status(&api, &view.state));
     Ok(answer(&view, body))
 }
 
 /// As this manager sees them. Only the leader hears from all.
-pub fn status(app: &App, state: &ClusterState) -> api::SecretStatus {
-    let ring = app.trust.ring();
+pub fn status(api: &Api, state: &ClusterState) -> api::SecretStatus {
+    let ring = api.trust.ring();
     let record = state.secret();
     let in_use = record.in_use.unwrap_or(ring.in_use().id);
-    let managers = app.group.secret_holders();
+    let managers = api.group.secret_holders();
     let step = next_secret_step(in_use, ring.newest(), &managers, |id| {
-        dependents(app, state, in_use, id)
+        dependents(api, state, in_use, id)
     });
     let mut known: Vec<SecretId> = ring.ids();
     for id in managers.iter().flat_map(|it| it.holds.iter().flatten()) {
@@ -80,29 +82,29 @@ pub fn status(app: &App, state: &ClusterState) -> api::SecretStatus {
     api::SecretStatus {
         in_use: in_use.to_string(),
         since: (record.since_ms > 0).then(|| rfc3339(record.since_ms)),
-        next: no_answer(app, &managers).unwrap_or_else(|| text(&step)),
-        managers: managers.iter().map(|it| manager(app, it)).collect(),
+        next: no_answer(api, &managers).unwrap_or_else(|| text(&step)),
+        managers: managers.iter().map(|it| manager(api, it)).collect(),
         secrets: known
             .into_iter()
-            .map(|id| secret(app, state, in_use, id))
+            .map(|id| secret(api, state, in_use, id))
             .collect(),
     }
 }
 
 /// Where this manager is alone with what it knows.
-fn no_answer(app: &App, managers: &[SecretHolder]) -> Option<String> {
-    let leads = app.group.leadership().borrow().is_me;
+fn no_answer(api: &Api, managers: &[SecretHolder]) -> Option<String> {
+    let leads = api.group.leadership().borrow().is_me;
     if leads || managers.iter().all(|it| it.holds.is_some()) {
         return None;
     }
     Some(format!(
         "{} does not know what the others hold, and no leader answers it: ask again when there is one",
-        app.settings.name
+        api.settings.name
     ))
 }
 
-fn manager(app: &App, manager: &SecretHolder) -> api::ManagerSecrets {
-    let used = app.group.secrets_used();
+fn manager(api: &Api, manager: &SecretHolder) -> api::ManagerSecrets {
+    let used = api.group.secrets_used();
     api::ManagerSecrets {
         id: manager.id.to_string(),
         name: manager.name.clone(),
@@ -115,11 +117,11 @@ fn manager(app: &App, manager: &SecretHolder) -> api::ManagerSecrets {
     }
 }
 
-fn secret(app: &App, state: &ClusterState, in_use: SecretId, id: SecretId) -> api::Secret {
-    let ring = app.trust.ring();
+fn secret(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> api::Secret {
+    let ring = api.trust.ring();
     let held = ring.all().find(|it| it.id == id);
     let nodes: Vec<_> = nodes_on(state, in_use, id).collect();
-    let managers = app.group.secret_holders();
+    let managers = api.group.secret_holders();
     let holds = |it: &&SecretHolder| it.holds.as_ref().is_some_and(|it| it.contains(&id));
     api::Secret {
         id: id.to_string(),
@@ -151,8 +153,8 @@ fn nodes_on(
         })
 }
 
-fn dependents(app: &App, state: &ClusterState, in_use: SecretId, id: SecretId) -> Dependents {
-    let ring = app.trust.ring();
+fn dependents(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> Dependents {
+    let ring = api.trust.ring();
     let held = ring.all().find(|it| it.id == id);
     Dependents {
         gossip_keys: gossip_keys(state, id),
@@ -219,7 +221,7 @@ fn text(step: &SecretStep) -> String {
     security(("bearer" = ["admin"])),
 )]
 pub async fn rotate(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
@@ -228,7 +230,7 @@ pub async fn rotate(
         true => Rotate::default(),
         false => super::tokens::parse(&body, "{\"to\"?: NAME}")?,
     };
-    let ring = app.trust.ring();
+    let ring = api.trust.ring();
     let id = match &asked.to {
         None => ring.newest(),
         Some(name) => name.parse().map_err(|_| {
@@ -239,9 +241,9 @@ pub async fn rotate(
         })?,
     };
     let request: [&[u8]; 2] = [b"POST secret rotate", &body];
-    let in_use = app.group.stale().state.secret().in_use;
+    let in_use = api.group.stale().state.secret().in_use;
     if asked.to.is_none() && in_use.unwrap_or(ring.in_use().id) == id {
-        return match write::first(&app, &caller, &headers, &request).await {
+        return match write::first(&api, &caller, &headers, &request).await {
             Some(first) => {
                 let written = first.map_err(Failure::from)?;
                 let in_use = id.to_string();
@@ -252,7 +254,7 @@ pub async fn rotate(
                 "no-newer-secret",
                 format!(
                     "the newest secret that {} holds, {id}, is in use: put a new one (`openssl rand -hex 32`) into every manager's secret file as the first line",
-                    app.settings.name
+                    api.settings.name
                 ),
             )),
         };
@@ -261,16 +263,16 @@ pub async fn rotate(
         id,
         by: caller.name.clone(),
     };
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     let in_use = id.to_string();
     let body = api::SecretInUse { in_use };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
 }
 
 /// Nodes that have not renewed their certificates in time. Managers tell of their own.
-pub fn alarm(app: &App, state: &ClusterState) -> Option<api::Alarm> {
+pub fn alarm(api: &Api, state: &ClusterState) -> Option<api::Alarm> {
     let now_ms = clock::decide_ms(state);
-    let late: Vec<_> = late_nodes(state, app.trust.life, now_ms).collect();
+    let late: Vec<_> = late_nodes(state, api.trust.life, now_ms).collect();
     let first = late.first()?;
     Some(api::Alarm {
         kind: "certificate-expiring".into(),
@@ -299,7 +301,7 @@ fn late_nodes(
 
 /// For the metrics: seconds until this manager's certificate ends, until the first node's does, and how many secrets
 /// are held.
-pub fn figures(app: &App, state: &ClusterState) -> (u64, Option<u64>, u64) {
+pub fn figures(api: &Api, state: &ClusterState) -> (u64, Option<u64>, u64) {
     let now_ms = clock::decide_ms(state);
     let left_s = |end_ms: u64| end_ms.saturating_sub(now_ms) / 1000;
     let running = state
@@ -307,6 +309,6 @@ pub fn figures(app: &App, state: &ClusterState) -> (u64, Option<u64>, u64) {
         .filter(|it| matches!(it.state, NodeState::Active | NodeState::Unreachable));
     let ends = running.filter_map(|it| state.certificate(it.id));
     let first = ends.map(|it| it.not_after_ms).min();
-    let held = app.trust.ring().ids().len() as u64;
-    (left_s(app.trust.not_after_ms()), first.map(left_s), held)
+    let held = api.trust.ring().ids().len() as u64;
+    (left_s(api.trust.not_after_ms()), first.map(left_s), held)
 }

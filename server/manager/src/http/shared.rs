@@ -7,7 +7,8 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{health, limits::Limits, signed_out::SignedOut, watch::Watch};
+use super::{health, signed_out::SignedOut};
+use crate::limits::Limits;
 
 /// Writes at a time that wait for their answer.
 const MAX_WRITES: usize = 4_096;
@@ -24,15 +25,12 @@ const MAX_JUDGING: usize = 1_000;
 /// Shared by all requests.
 #[derive(Debug)]
 pub struct Shared {
-    pub watch: Watch,
     pub writes: Bound,
     pub waiting: Bound,
     pub streams: Bound,
     pub discards: Bound,
     pub judging: Bound,
     pub limits: Limits,
-    /// For join tokens: nodes that show a wrong one again and again keep no person out.
-    pub joining: Limits,
     pub signed_out: SignedOut,
     pub health: health::Cached,
     pub counters: Counters,
@@ -65,14 +63,12 @@ pub struct Counters {
 impl Default for Shared {
     fn default() -> Self {
         Self {
-            watch: Watch::default(),
             writes: Bound::new(MAX_WRITES),
             waiting: Bound::new(MAX_WAITING),
             streams: Bound::new(MAX_STREAMS),
             discards: Bound::new(MAX_DISCARDS),
             judging: Bound::new(MAX_JUDGING),
             limits: Limits::default(),
-            joining: Limits::default(),
             signed_out: SignedOut::default(),
             health: health::Cached::default(),
             counters: Counters::default(),

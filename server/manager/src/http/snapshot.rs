@@ -5,6 +5,7 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, BufWriter, Seek, SeekFrom},
     os::unix::fs::OpenOptionsExt,
+    sync::Arc,
 };
 
 use axum::{
@@ -21,15 +22,13 @@ use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 
 use super::{
+    Api,
     access::Admin,
     openapi::common,
     problem::Failure,
     read::{Read, view},
 };
-use crate::{
-    app::App,
-    room::{Careful, Room},
-};
+use crate::headroom::{Careful, Headroom};
 
 /// Backups that are written or sent at the same time, over all callers. Each costs a file as large as itself.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
@@ -61,7 +60,7 @@ struct Spooled {
     security(("bearer" = ["admin"])),
 )]
 pub async fn save(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     read: Read,
 ) -> Result<Response, Failure> {
@@ -72,8 +71,8 @@ pub async fn save(
             "other backups are being read from this manager: try again when they are done, or ask another manager",
         )
     })?;
-    view(&app, &read, &[]).await?;
-    let frozen = app.group.frozen();
+    view(&api, &read, &[]).await?;
+    let frozen = api.group.frozen();
     let Some(meta) = frozen.meta() else {
         return Err(Failure::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -81,13 +80,13 @@ pub async fn save(
             "the group has not formed yet, so there is nothing to back up",
         ));
     };
-    let dir = app.settings.data_dir.clone();
-    let reserve_bytes = app.settings.disk_reserve_bytes;
+    let dir = api.settings.data_dir.clone();
+    let reserve_bytes = api.settings.disk_reserve_bytes;
     // Both are compressed, and the state as it is in memory is not.
-    let snapshot = app.group.disk().snapshot;
-    let about_bytes = snapshot.map_or_else(|| app.group.state_bytes(), |it| it.bytes);
+    let snapshot = api.group.disk().snapshot;
+    let about_bytes = snapshot.map_or_else(|| api.group.state_bytes(), |it| it.bytes);
     let spooled = tokio::task::spawn_blocking(move || {
-        let room = Room::look(dir, reserve_bytes)?;
+        let room = Headroom::look(dir, reserve_bytes)?;
         room.check(about_bytes)?;
         spool(room, &frozen, meta)
     });
@@ -100,7 +99,7 @@ pub async fn save(
         spooled.written.bytes,
         spooled.meta.index
     );
-    let answer = head(&spooled, &app)?;
+    let answer = head(&spooled, &api)?;
     let file = tokio::fs::File::from_std(spooled.file);
     let pieces = ReaderStream::with_capacity(file, PIECE_BYTES).map(move |piece| {
         // Held until the last piece is sent or the reader is gone.
@@ -110,7 +109,7 @@ pub async fn save(
     Ok((answer, Body::from_stream(pieces)).into_response())
 }
 
-fn spool(room: Room, frozen: &Frozen, meta: BackupMeta) -> io::Result<Spooled> {
+fn spool(room: Headroom, frozen: &Frozen, meta: BackupMeta) -> io::Result<Spooled> {
     let path = room
         .dir()
         .join(format!("backup-{}.part", uuid::Uuid::new_v4().simple()));
@@ -143,7 +142,7 @@ fn failed(reason: &str) -> Failure {
     )
 }
 
-fn head(spooled: &Spooled, app: &App) -> Result<HeaderMap, Failure> {
+fn head(spooled: &Spooled, api: &Api) -> Result<HeaderMap, Failure> {
     let meta = &spooled.meta;
     let sha256 = Digest(spooled.written.sha256);
     let lines: [(HeaderName, String); 7] = [
@@ -167,7 +166,7 @@ fn head(spooled: &Spooled, app: &App) -> Result<HeaderMap, Failure> {
         ),
         (
             HeaderName::from_static("x-cluster-leader"),
-            app.group
+            api.group
                 .leadership()
                 .borrow()
                 .leader

@@ -2,6 +2,8 @@
 
 mod asked;
 
+use std::sync::Arc;
+
 use axum::{
     extract::{Query, State},
     response::Response,
@@ -14,6 +16,7 @@ use krakend_domain::{
 };
 
 use super::{
+    Api,
     access::Viewer,
     last_minutes,
     openapi::common,
@@ -22,10 +25,7 @@ use super::{
     read::{Read, answer, view},
     threads::blocking,
 };
-use crate::{
-    app::App,
-    clock::{self, rfc3339},
-};
+use crate::clock::{self, rfc3339};
 
 pub use asked::{StatisticsQuery, bad_range, understood};
 
@@ -42,18 +42,18 @@ const LIVE_WITHIN_MS: u64 = 60_000;
     security(("bearer" = ["viewer"])),
 )]
 pub async fn query(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Viewer(_): Viewer,
     Query(mut query): Query<StatisticsQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
     let now = clock::now_ms();
-    let view = view(&app, &read, &[Topic::Statistics]).await?;
+    let view = view(&api, &read, &[Topic::Statistics]).await?;
     query.settle(&view.state);
     let mut asked = understood(query.clone(), now)?;
     let state = view.state.clone();
     let from_leader = match asked.fit(&state, query.step.is_some()) {
-        Ok(()) if asked.needs_leader() => last_minutes::ask(&app, &query).await.map(Some),
+        Ok(()) if asked.needs_leader() => last_minutes::ask(&api, &query).await.map(Some),
         fits => fits.map(|()| None).map_err(bad_range),
     };
     let from_leader = match from_leader {
@@ -71,7 +71,7 @@ pub async fn query(
             let in_detail = asked.step_ms < MINUTE_MS && asked.top != Some(1);
             let work = move || shown(&state, &asked, &query_statistics(&state, &asked), now);
             match (blocking(work).await?, in_detail) {
-                (body, true) => last_minutes::add_rows(&app, &query, body).await,
+                (body, true) => last_minutes::add_rows(&api, &query, body).await,
                 (body, false) => body,
             }
         }

@@ -10,8 +10,7 @@ use krakend_raft::{MemberStatus, ProposeError};
 use sha2::Digest as _;
 use uuid::Uuid;
 
-use super::problem::Failure;
-use crate::app::App;
+use super::{Api, problem::Failure};
 
 /// A transfer that was begun with the same key, and not told of.
 pub struct Begun {
@@ -33,12 +32,12 @@ fn digest(id: Uuid) -> Digest {
 ///
 /// # Errors
 /// The group cannot say at the moment.
-pub async fn begun(app: &App, key: &str, deadline: Instant) -> Result<Option<Begun>, Failure> {
-    let view = app.group.linearizable(deadline).await?;
+pub async fn begun(api: &Api, key: &str, deadline: Instant) -> Result<Option<Begun>, Failure> {
+    let view = api.group.linearizable(deadline).await?;
     let Some(noted) = view.state.first_answer(&note(key)) else {
         return Ok(None);
     };
-    let members = app.group.status().members;
+    let members = api.group.status().members;
     let to = members
         .into_iter()
         .find(|it| digest(it.id) == noted.request);
@@ -52,13 +51,13 @@ pub async fn begun(app: &App, key: &str, deadline: Instant) -> Result<Option<Beg
 ///
 /// # Errors
 /// As any write; then nothing may move.
-pub async fn begin(app: &App, key: &str, to: Uuid, deadline: Instant) -> Result<(), Failure> {
+pub async fn begin(api: &Api, key: &str, to: Uuid, deadline: Instant) -> Result<(), Failure> {
     let command = Command::Idempotent {
         key: note(key),
         request: digest(to),
         command: Box::new(Command::Tick),
     };
-    match app.group.propose(command, deadline).await {
+    match api.group.propose(command, deadline).await {
         // Of an attempt at the same time, or of one whose choice has left the group.
         Err(ProposeError::Rejected {
             rejected: Rejected::IdempotencyKeyReused { .. },

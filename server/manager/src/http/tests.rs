@@ -3,6 +3,7 @@
 use std::{
     future::Future,
     net::{TcpListener, UdpSocket},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,11 +21,12 @@ use sha2::{Digest as _, Sha256};
 use tower::ServiceExt;
 use uuid::Uuid;
 
-use super::{deadline::deadline, router, stall::Peer, succession, watch};
+use super::{Api, deadline::deadline, router, stall::Peer, succession};
 use crate::{
-    app::{self, App},
-    clock, control,
+    app, clock, control,
+    propose::propose,
     settings::{Partial, Settings},
+    watch,
 };
 
 /// Longer than anything takes on a busy machine.
@@ -32,8 +34,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A group of one.
 pub struct Manager {
-    pub app: App,
-    api: Router,
+    pub api: Arc<Api>,
+    router: Router,
     token: String,
     _dir: tempfile::TempDir,
 }
@@ -76,15 +78,20 @@ impl Manager {
         std::fs::write(&file, text).expect("written");
         let none = std::iter::empty();
         let settings = Settings::load(Partial::default(), none, Some(&file)).expect("settings");
-        let (app, _) = app::open(settings).await.expect("opened");
-        tokio::spawn(control::run(app.clone()));
-        tokio::spawn(watch::run(app.clone()));
+        let (opened, _) = app::open(settings).await.expect("opened");
+        let api = opened.api;
+        tokio::spawn(control::run(opened.control));
+        tokio::spawn(watch::run(
+            api.watch.clone(),
+            api.group.clone(),
+            api.stop.clone(),
+        ));
         let token = data.join("admin-token");
         until("the first token", || token.exists()).await;
         let token = std::fs::read_to_string(token).expect("a token");
         Self {
-            api: router(app.clone()),
-            app,
+            router: router(api.clone()),
+            api,
             token: token.trim().to_owned(),
             _dir: dir,
         }
@@ -104,7 +111,7 @@ impl Manager {
             request = request.header("idempotency-key", key);
         }
         let request = request.body(Body::empty()).expect("a request");
-        let answer = self.api.clone().oneshot(request);
+        let answer = self.router.clone().oneshot(request);
         async move { answer.await.expect("an answer") }
     }
 
@@ -116,7 +123,7 @@ impl Manager {
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::IF_NONE_MATCH, "*");
         let request = request.body(Body::from(body)).expect("a request");
-        let answer = self.api.clone().oneshot(request).await;
+        let answer = self.router.clone().oneshot(request).await;
         answer.expect("an answer")
     }
 
@@ -130,7 +137,11 @@ impl Manager {
         let request = Request::post("/v1/session").extension(ConnectInfo(peer));
         let body = serde_json::json!({ "token": token }).to_string();
         let request = request.body(Body::from(body)).expect("a request");
-        self.api.clone().oneshot(request).await.expect("an answer")
+        self.router
+            .clone()
+            .oneshot(request)
+            .await
+            .expect("an answer")
     }
 
     /// With the cookie that a login gave, and nothing else.
@@ -144,12 +155,16 @@ impl Manager {
         let request = Request::builder().method(method).uri(path);
         let request = request.header(header::COOKIE, cookie);
         let request = request.body(Body::empty()).expect("a request");
-        self.api.clone().oneshot(request).await.expect("an answer")
+        self.router
+            .clone()
+            .oneshot(request)
+            .await
+            .expect("an answer")
     }
 
     pub async fn stop(self) {
-        self.app.stop.cancel();
-        self.app.group.crash().await;
+        self.api.stop.cancel();
+        self.api.group.crash().await;
     }
 }
 
@@ -190,22 +205,20 @@ async fn a_quarantined_manager_feeds_no_streams_and_no_blocking_reads() {
     let mut stream = stream.into_body();
     let first = next(&mut stream).await.expect("what has happened");
     assert!(first.contains("id: "), "{first}");
-    let index = manager.app.group.stale().applied_index;
+    let index = manager.api.group.stale().applied_index;
     let blocking = format!("GET /v1/fleets?index={index}&wait=60s");
     let waiting = tokio::spawn(manager.ask(&blocking, None));
     until("a read that waits", || {
-        manager.app.http.waiting.taken() == 1
+        manager.api.shared.waiting.taken() == 1
     })
     .await;
 
-    manager.app.group.quarantine().await;
+    manager.api.group.quarantine().await;
     let create = Command::CreateFleet {
         name: "edge".parse().expect("a name"),
         by: "admin".into(),
     };
-    control::propose(&manager.app, create)
-        .await
-        .expect("written");
+    propose(&manager.api.group, create).await.expect("written");
 
     let refused = StatusCode::SERVICE_UNAVAILABLE;
     let answer = soon("the blocking read", waiting).await.expect("no panic");
@@ -229,7 +242,7 @@ async fn a_quarantined_manager_feeds_no_streams_and_no_blocking_reads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_here() {
     let manager = Manager::start().await;
-    let has_trail = || manager.app.group.look(|state| !state.is_forming());
+    let has_trail = || manager.api.group.look(|state| !state.is_forming());
     until("an audit trail", has_trail).await;
     let id = Uuid::from_u128(7);
     let create = Command::CreateToken(TokenRecord {
@@ -240,7 +253,7 @@ async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_
         created_by: "admin".into(),
         expires_ms: None,
     });
-    let created = control::propose(&manager.app, create).await;
+    let created = propose(&manager.api.group, create).await;
     created.expect("written");
 
     let here = manager.sign_in("reader").await;
@@ -260,7 +273,7 @@ async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_
     assert_eq!(told["records"].as_array().map(Vec::len), Some(2), "{told}");
 
     let by = "admin".into();
-    let revoked = control::propose(&manager.app, Command::RevokeToken { id, by }).await;
+    let revoked = propose(&manager.api.group, Command::RevokeToken { id, by }).await;
     revoked.expect("written");
     let refused = manager.sign_in(&ticket).await;
     is_refused(refused, StatusCode::UNAUTHORIZED, "bad-token").await;
@@ -281,10 +294,10 @@ async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     let manager = Manager::start().await;
-    let app = &manager.app;
-    let has_trail = || app.group.look(|state| !state.is_forming());
+    let api = &manager.api;
+    let has_trail = || api.group.look(|state| !state.is_forming());
     until("an audit trail", has_trail).await;
-    let text = |id: Uuid| app.trust.ring().in_use().token_text(id);
+    let text = |id: Uuid| api.trust.ring().in_use().token_text(id);
     let [old, gone, stranger] = [7, 8, 9].map(Uuid::from_u128);
     for (id, expires_ms) in [(old, Some(clock::now_ms() + 1)), (gone, None)] {
         let create = Command::CreateToken(TokenRecord {
@@ -295,13 +308,13 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
             created_by: "admin".into(),
             expires_ms,
         });
-        control::propose(app, create).await.expect("written");
+        propose(&api.group, create).await.expect("written");
     }
     let revoke = format!("DELETE /v1/tokens/{gone}");
     let revoked = manager.ask(&revoke, None).await;
     assert_eq!(revoked.status(), StatusCode::NO_CONTENT);
     until("its end", || {
-        app.group.look(|state| {
+        api.group.look(|state| {
             let expired = state.token(old).and_then(|token| token.expires_ms);
             Some(clock::decide_ms(state)) > expired
         })
@@ -325,7 +338,7 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_ends_the_session_with_its_streams_and_tickets_and_no_other() {
     let manager = Manager::start().await;
-    let has_trail = || manager.app.group.look(|state| !state.is_forming());
+    let has_trail = || manager.api.group.look(|state| !state.is_forming());
     until("an audit trail", has_trail).await;
     let token = manager.token.clone();
     let [mine, other] = [manager.sign_in(&token).await, manager.sign_in(&token).await];
@@ -355,10 +368,10 @@ async fn a_transfer_that_was_interrupted_is_told_of_and_not_made_again() {
     let answer = manager.ask(give, Some("other")).await;
     is_refused(answer, StatusCode::CONFLICT, "no-successor").await;
 
-    let me = manager.app.group.identity().manager_id;
-    let admin = manager.app.group.group_id().expect("a group");
+    let me = manager.api.group.identity().manager_id;
+    let admin = manager.api.group.group_id().expect("a group");
     let until = deadline(&HeaderMap::new()).expect("the usual time");
-    let noted = succession::begin(&manager.app, &format!("{admin}:one"), me, until).await;
+    let noted = succession::begin(&manager.api, &format!("{admin}:one"), me, until).await;
     assert!(noted.is_ok(), "noted");
     for replayed in [false, true] {
         let answer = manager.ask(give, Some("one")).await;
@@ -383,7 +396,7 @@ async fn ten_seconds_that_no_leader_tells_are_minutes_for_whoever_takes_old_data
     let told = json(manager.ask(ask, None).await).await;
     assert_eq!(told["step_ms"], 10_000, "{told}");
 
-    manager.app.sessions.last_minutes.end();
+    manager.api.nodes.sessions.last_minutes.end();
     let refused = manager.ask(ask, None).await;
     is_refused(refused, StatusCode::SERVICE_UNAVAILABLE, "no-leader").await;
     let stale = manager.ask(&format!("{ask}&consistency=stale"), None);

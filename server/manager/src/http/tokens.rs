@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Bytes,
@@ -14,6 +16,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
+    Api,
     access::Admin,
     configuration::fleet_name,
     deadline::deadline,
@@ -23,10 +26,7 @@ use super::{
     read::{Read, answer, view},
     write::{self, Written},
 };
-use crate::{
-    app::App,
-    clock::{self, rfc3339},
-};
+use crate::clock::{self, rfc3339};
 
 const MAX_TTL_S: u64 = 366 * 86_400;
 
@@ -94,12 +94,12 @@ impl<I: PartialOrd + ToString> ListQuery<I> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn list(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(_): Admin,
     Query(query): Query<ListQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&app, &read, &[Topic::Tokens]).await?;
+    let view = view(&api, &read, &[Topic::Tokens]).await?;
     let (page, next_cursor) = query.page(view.state.tokens(), |token| token.id);
     let tokens = page.into_iter();
     let tokens = tokens.map(|token| shown(token, view.state.token_scope(token.id), None));
@@ -162,7 +162,7 @@ fn scope(asked: &Create) -> Result<Option<TokenScope>, Failure> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn create(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     headers: HeaderMap,
     body: Bytes,
@@ -179,7 +179,7 @@ pub async fn create(
     }
     let scope = scope(&asked)?;
     let id = Uuid::new_v4();
-    let ring = app.trust.ring();
+    let ring = api.trust.ring();
     let text = ring.in_use().token_text(id);
     let mut record = TokenRecord {
         id,
@@ -191,7 +191,7 @@ pub async fn create(
         },
         sha256: Digest(sha2::Sha256::digest(text.as_bytes()).into()),
         created_by: caller.name.clone(),
-        expires_ms: asked.ttl_s.map(|ttl_s| expiry(&app, ttl_s)).transpose()?,
+        expires_ms: asked.ttl_s.map(|ttl_s| expiry(&api, ttl_s)).transpose()?,
     };
     let command = match scope.clone() {
         None => Command::CreateToken(record.clone()),
@@ -201,11 +201,11 @@ pub async fn create(
         },
     };
     let request: [&[u8]; 2] = [b"POST token", &body];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     let (made, expires_ms) = created(&written)?;
     let text = match made == id {
         true => text,
-        false => text_again(&app, &headers, made).await?,
+        false => text_again(&api, &headers, made).await?,
     };
     (record.id, record.expires_ms) = (made, expires_ms);
     let answer = shown(&record, scope.as_ref(), Some(text));
@@ -213,10 +213,10 @@ pub async fn create(
 }
 
 /// The text of a token that an earlier request made: whichever secret it derives from, that one is still held or not.
-async fn text_again(app: &App, headers: &HeaderMap, id: Uuid) -> Result<String, Failure> {
-    let view = app.group.linearizable(deadline(headers)?).await?;
+async fn text_again(api: &Api, headers: &HeaderMap, id: Uuid) -> Result<String, Failure> {
+    let view = api.group.linearizable(deadline(headers)?).await?;
     let kept = view.state.token(id).map(|token| token.sha256);
-    let ring = app.trust.ring();
+    let ring = api.trust.ring();
     let texts = ring.all().map(|held| held.token_text(id));
     let sha256 = |text: &String| Digest(sha2::Sha256::digest(text.as_bytes()).into());
     texts
@@ -258,7 +258,7 @@ pub fn created(written: &Written) -> Result<(Uuid, Option<u64>), Failure> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn revoke(
-    State(app): State<App>,
+    State(api): State<Arc<Api>>,
     Admin(caller): Admin,
     Path(id): Path<Uuid>,
     headers: HeaderMap,
@@ -268,7 +268,7 @@ pub async fn revoke(
         by: caller.name.clone(),
     };
     let request: [&[u8]; 2] = [b"DELETE token", id.as_bytes()];
-    let written = write::propose(&app, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &request, command).await?;
     Ok(written.no_content())
 }
 
@@ -298,14 +298,14 @@ fn whole(value: Value) -> Value {
     }
 }
 
-pub fn expiry(app: &App, ttl_s: u64) -> Result<u64, Failure> {
+pub fn expiry(api: &Api, ttl_s: u64) -> Result<u64, Failure> {
     if !(1..=MAX_TTL_S).contains(&ttl_s) {
         return Err(Failure::bad_request(
             "bad-ttl",
             format!("ttl_s is 1 to {MAX_TTL_S} seconds"),
         ));
     }
-    Ok(clock::decide_ms(&app.group.stale().state) + ttl_s * 1000)
+    Ok(clock::decide_ms(&api.group.stale().state) + ttl_s * 1000)
 }
 
 #[cfg(test)]

@@ -4,13 +4,14 @@ use krakend_api as api;
 use krakend_domain::NodeId;
 use krakend_raft::StateView;
 
-use crate::{app::App, clock, nodes::Twins};
+use super::Api;
+use crate::{clock, nodes::Twins};
 
 /// As the sessions with nodes and gossip see them, each id once. Two machines behind one address are told apart by their
 /// sessions, which name where each serves.
-fn all(app: &App) -> Vec<Twins> {
-    let mut all = app.sessions.twins();
-    for seen in in_gossip(app) {
+fn all(api: &Api) -> Vec<Twins> {
+    let mut all = api.nodes.sessions.twins();
+    for seen in in_gossip(api) {
         match all.iter_mut().find(|known| known.id == seen.id) {
             Some(known) => known.known_ms = known.known_ms.max(seen.known_ms),
             None => all.push(seen),
@@ -20,9 +21,9 @@ fn all(app: &App) -> Vec<Twins> {
 }
 
 /// The same for one id.
-pub fn of(app: &App, id: NodeId) -> Option<Twins> {
-    let seen = in_gossip(app).find(|twins| twins.id == id);
-    match app.sessions.twins_of(id) {
+pub fn of(api: &Api, id: NodeId) -> Option<Twins> {
+    let seen = in_gossip(api).find(|twins| twins.id == id);
+    match api.nodes.sessions.twins_of(id) {
         Some(mut twins) => {
             twins.known_ms = twins.known_ms.max(seen.map_or(0, |seen| seen.known_ms));
             Some(twins)
@@ -31,8 +32,8 @@ pub fn of(app: &App, id: NodeId) -> Option<Twins> {
     }
 }
 
-fn in_gossip(app: &App) -> impl Iterator<Item = Twins> {
-    let seen = app.gossip.duplicates().into_iter();
+fn in_gossip(api: &Api) -> impl Iterator<Item = Twins> {
+    let seen = api.gossip.duplicates().into_iter();
     seen.map(|seen| Twins {
         id: NodeId(seen.id),
         addresses: seen.addrs.map(|addr| addr.to_string()),
@@ -41,13 +42,13 @@ fn in_gossip(app: &App) -> impl Iterator<Item = Twins> {
 }
 
 /// One alarm for each such id.
-pub fn alarms(app: &App, view: &StateView) -> Vec<api::Alarm> {
+pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
     let state = &view.state;
     let now_ms = clock::decide_ms(state);
-    let alarms = all(app).into_iter().map(|twins| {
+    let alarms = all(api).into_iter().map(|twins| {
         let id = twins.id;
         let [one, other] = twins.addresses;
-        let members = app.group.status().members;
+        let members = api.group.status().members;
         let manager = members.iter().find(|it| it.id == id.0);
         let name = match (state.node(id), manager) {
             (Some(node), _) => format!("{} ({})", node.name, id.krakend()),

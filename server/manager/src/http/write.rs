@@ -10,8 +10,7 @@ use krakend_domain::{Applied, Command, Digest, Rejected};
 use krakend_raft::ProposeError;
 use sha2::{Digest as _, Sha256};
 
-use super::{access::Caller, deadline::deadline, problem::Failure, read, shared::count};
-use crate::app::App;
+use super::{Api, access::Caller, deadline::deadline, problem::Failure, read, shared::count};
 
 const MAX_KEY: usize = 255;
 
@@ -71,19 +70,19 @@ impl Written {
 
 /// Proposes `command`. `request` is everything that makes the request what it is, for noticing a reused key.
 pub async fn propose(
-    app: &App,
+    api: &Api,
     caller: &Caller,
     headers: &HeaderMap,
     request: &[&[u8]],
     command: Command,
 ) -> Result<Written, Failure> {
-    let submitted = submit(app, caller, headers, request, command).await;
+    let submitted = submit(api, caller, headers, request, command).await;
     submitted.map_err(Failure::from)
 }
 
 /// As [`propose`], for who has more to say about a rejection.
 pub async fn submit(
-    app: &App,
+    api: &Api,
     caller: &Caller,
     headers: &HeaderMap,
     request: &[&[u8]],
@@ -91,7 +90,7 @@ pub async fn submit(
 ) -> Result<Written, Refused> {
     let deadline = deadline(headers)?;
     if caller.scope.is_some() {
-        allowed(app, caller, &command, deadline).await?;
+        allowed(api, caller, &command, deadline).await?;
     }
     let command = audited(caller, command);
     let command = match key(caller, headers)? {
@@ -102,40 +101,40 @@ pub async fn submit(
             command: Box::new(command),
         },
     };
-    let _place = app.http.writes.enter().ok_or_else(|| {
+    let _place = api.shared.writes.enter().ok_or_else(|| {
         Failure::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "overloaded",
             format!(
                 "{} writes wait on this manager already, so nothing was written: try another manager, or later",
-                app.http.writes.limit()
+                api.shared.writes.limit()
             ),
         )
     })?;
-    if !app.group.leadership().borrow().is_me {
-        count(&app.http.counters.writes_forwarded);
+    if !api.group.leadership().borrow().is_me {
+        count(&api.shared.counters.writes_forwarded);
     }
-    let proposed = app.group.propose(command, deadline).await;
+    let proposed = api.group.propose(command, deadline).await;
     let written = match proposed {
         Ok(proposed) => replayed(proposed.index, proposed.applied),
         Err(ProposeError::Rejected { rejected, .. }) => Err(Refused::Rejected(rejected)),
         Err(error) => Err(Refused::Failure(error.into())),
     };
-    tally(app, &written);
+    tally(api, &written);
     written
 }
 
 /// Refuses what is outside of the caller's fleets. Whose node or token it is this manager may not know yet.
 async fn allowed(
-    app: &App,
+    api: &Api,
     caller: &Caller,
     command: &Command,
     until: Instant,
 ) -> Result<(), Failure> {
-    if app.group.look(|state| caller.may(state, command)).is_ok() {
+    if api.group.look(|state| caller.may(state, command)).is_ok() {
         return Ok(());
     }
-    let newest = read::linearizable(app, until).await?;
+    let newest = read::linearizable(api, until).await?;
     caller.may(&newest.state, command)
 }
 
@@ -145,7 +144,7 @@ async fn allowed(
 /// # Errors
 /// As any write.
 pub async fn note(
-    app: &App,
+    api: &Api,
     caller: &Caller,
     headers: &HeaderMap,
     (action, subject, after): (&str, String, Option<String>),
@@ -163,7 +162,7 @@ pub async fn note(
         ..caller.clone()
     };
     let request: [&[u8]; 2] = [action.as_bytes(), subject.as_bytes()];
-    propose(app, &caller, headers, &request, command)
+    propose(api, &caller, headers, &request, command)
         .await
         .map(drop)
 }
@@ -197,8 +196,8 @@ fn replayed(index: u64, applied: Applied) -> Result<Written, Refused> {
     }
 }
 
-fn tally(app: &App, written: &Result<Written, Refused>) {
-    let counters = &app.http.counters;
+fn tally(api: &Api, written: &Result<Written, Refused>) {
+    let counters = &api.shared.counters;
     count(match written {
         Ok(written) if written.replayed => &counters.writes_replayed,
         Ok(_) => &counters.writes_done,
@@ -211,14 +210,14 @@ fn tally(app: &App, written: &Result<Written, Refused>) {
 /// The first answer to this request, when it had one: for a retry that would no longer pass the checks before the
 /// proposal. Without a key, or when the group cannot say, there is none.
 pub async fn first(
-    app: &App,
+    api: &Api,
     caller: &Caller,
     headers: &HeaderMap,
     request: &[&[u8]],
 ) -> Option<Result<Written, Refused>> {
     let key = key(caller, headers).ok()??;
     let deadline = deadline(headers).ok()?;
-    let view = app.group.linearizable(deadline).await.ok()?;
+    let view = api.group.linearizable(deadline).await.ok()?;
     let first = view.state.first_answer(&key)?;
     if first.request != digest(request) {
         let index = first.index;
@@ -231,7 +230,7 @@ pub async fn first(
         result: Box::new(first.result.clone()),
     };
     let written = replayed(first.index, answer);
-    tally(app, &written);
+    tally(api, &written);
     Some(written)
 }
 

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use krakend_domain::{ClusterState, Command, MINUTE_MS, Millis, Tier};
+use krakend_raft::GroupHandle;
+use tokio_util::sync::CancellationToken;
 
-use crate::{app::App, control::propose};
+use crate::{propose::propose, settings::InfluxSettings};
 use send::{Later, Sender};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -20,9 +22,13 @@ const MINUTES_AT_ONCE: usize = 10;
 const FIRST_BACK_MS: Millis = 60 * MINUTE_MS;
 
 /// Passes on whenever this manager leads.
-pub async fn run(app: App) -> Result<()> {
-    let Some(settings) = app.settings.influx.clone() else {
-        app.stop.cancelled().await;
+pub async fn run(
+    settings: Option<InfluxSettings>,
+    group: GroupHandle,
+    stop: CancellationToken,
+) -> Result<()> {
+    let Some(settings) = settings else {
+        stop.cancelled().await;
         return Ok(());
     };
     let every = settings.every;
@@ -32,15 +38,15 @@ pub async fn run(app: App) -> Result<()> {
     loop {
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            () = app.stop.cancelled() => return Ok(()),
+            () = stop.cancelled() => return Ok(()),
         }
         wait = LOOK_EVERY;
-        if !app.group.leadership().borrow().is_me {
+        if !group.leadership().borrow().is_me {
             continue;
         }
         let done = tokio::select! {
-            done = step(&app, &mut sender) => done,
-            () = app.stop.cancelled() => return Ok(()),
+            done = step(&group, &mut sender) => done,
+            () = stop.cancelled() => return Ok(()),
         };
         match done {
             Ok(true) => wait = Duration::ZERO,
@@ -99,8 +105,8 @@ fn plan(state: &ClusterState) -> Option<Plan> {
 }
 
 /// Whether there was something, so that more may wait.
-async fn step(app: &App, sender: &mut Sender) -> Result<bool> {
-    let view = app.group.stale();
+async fn step(group: &GroupHandle, sender: &mut Sender) -> Result<bool> {
+    let view = group.stale();
     let state = view.state;
     let Some(plan) = plan(&state) else {
         return Ok(false);
@@ -115,7 +121,7 @@ async fn step(app: &App, sender: &mut Sender) -> Result<bool> {
         late: plan.late,
         seen: view.applied_index,
     };
-    propose(app, command)
+    propose(group, command)
         .await
         .context("writing down how far statistics are passed on")?;
     Ok(true)

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use krakend_connect::Connector;
 
-use crate::{clock, connect::Connector, settings::InfluxSettings};
+use crate::{clock, settings::InfluxSettings};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const MAX_ANSWER: usize = 64 * 1024;

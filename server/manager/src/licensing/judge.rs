@@ -7,12 +7,11 @@ use futures::future::join_all;
 use krakend_domain::ManagerId;
 use serde::{Deserialize, Serialize};
 
-use super::{keys, me};
+use super::{Licensing, keys, me};
 use crate::{
-    app::App,
     clock,
     license::{self, Groups, License, LicenseError},
-    nodes,
+    relay,
 };
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -53,38 +52,39 @@ impl From<LicenseError> for Refusal {
 }
 
 /// Has every voter that answers verify the licence.
-pub async fn judge(app: &App, token: &str) -> Result<Judged, Refusal> {
-    let status = app.group.status();
+pub async fn judge(licensing: &Licensing, token: &str) -> Result<Judged, Refusal> {
+    let status = licensing.group.status();
     let voters = status.members.iter().filter(|it| it.voter);
-    let (own, others): (Vec<_>, Vec<_>) = voters.map(|it| it.id).partition(|id| *id == me(app));
+    let (own, others): (Vec<_>, Vec<_>) =
+        voters.map(|it| it.id).partition(|id| *id == me(licensing));
     let asked = others
         .into_iter()
-        .map(|id| nodes::ask_for_vote(app, id, token.into(), ANSWER_WITHIN));
+        .map(|id| relay::ask_for_vote(&licensing.group, id, token.into(), ANSWER_WITHIN));
     let answers = join_all(asked).await.into_iter().flatten();
     let votes = answers.filter_map(|answer| serde_json::from_slice(&answer).ok());
     let mut votes: Vec<Vote> = votes.collect();
     // A learner's own counts only where nobody else says anything.
     if !own.is_empty() || votes.is_empty() {
-        votes.push(vote(app, token));
+        votes.push(vote(licensing, token));
     }
     decide(&votes, status.leader)
 }
 
 /// This manager's vote, for another one that asks. Empty: there is none.
-pub fn answer(app: &App, token: &[u8]) -> Vec<u8> {
-    let vote = vote(app, &String::from_utf8_lossy(token));
+pub fn answer(licensing: &Licensing, token: &[u8]) -> Vec<u8> {
+    let vote = vote(licensing, &String::from_utf8_lossy(token));
     serde_json::to_vec(&vote).unwrap_or_default()
 }
 
 /// By this manager's keys, the group's id and the group's time.
-fn vote(app: &App, token: &str) -> Vote {
-    let state = app.group.stale().state;
+fn vote(licensing: &Licensing, token: &str) -> Vote {
+    let state = licensing.group.stale().state;
     let now_ms = state.decision_time(clock::decide_ms(&state));
-    let found = license::verify(&keys(app), token, now_ms, &Groups::of(&state));
+    let found = license::verify(&keys(licensing), token, now_ms, &Groups::of(&state));
     Vote {
-        manager: me(app),
-        name: app.settings.name.clone(),
-        is_odd: !super::verifies(app),
+        manager: me(licensing),
+        name: licensing.name.clone(),
+        is_odd: !super::verifies(licensing),
         found: found.map_err(Refusal::from),
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Measure;
 use crate::{
-    app::App,
     clock::{self, rfc3339},
     licensing,
     trust::missing_text,
@@ -32,31 +32,45 @@ pub type Alarms = BTreeMap<Uuid, Vec<OwnAlarm>>;
 pub const NO_SEAT: &str = "no-seat";
 
 /// This manager's: what its part of the group says, its secrets and certificate, and what only a leader sees.
-pub fn own(app: &App) -> Vec<OwnAlarm> {
+pub fn own(measure: &Measure) -> Vec<OwnAlarm> {
     let alarm = |kind: &str, since_ms, message| OwnAlarm {
         kind: kind.into(),
         message,
         since_ms,
     };
-    let of_group = app.group.alarms().into_iter();
+    let of_group = measure.group.alarms().into_iter();
     let mut alarms: Vec<_> = of_group
         .map(|it| alarm(it.kind.as_str(), it.since_ms, it.message))
         .collect();
-    if let Some((text, since_ms)) = app.trust.trouble() {
+    if let Some((text, since_ms)) = measure.trust.trouble() {
         alarms.push(alarm("secret-file", since_ms, text));
     }
-    if let Some(id) = app.trust.lacks(&app.group) {
-        let since_ms = app.group.look(|state| state.secret().since_ms);
+    if let Some(id) = measure.trust.lacks(&measure.group) {
+        let since_ms = measure.group.look(|state| state.secret().since_ms);
         alarms.push(alarm("secret-missing", since_ms, missing_text(id)));
     }
-    let now_ms = app.group.look(clock::decide_ms);
-    let end_ms = app.trust.not_after_ms();
-    if app.trust.life.is_late(end_ms, now_ms) {
+    let now_ms = measure.group.look(clock::decide_ms);
+    let end_ms = measure.trust.not_after_ms();
+    if measure.trust.life.is_late(end_ms, now_ms) {
         let text = format!("its certificate ends at {}", rfc3339(end_ms));
         alarms.push(alarm("certificate-expiring", now_ms, text));
     }
-    if let Some(text) = licensing::without_seat(app) {
+    if let Some(text) = without_seat(measure) {
         alarms.push(alarm(NO_SEAT, clock::now_ms(), text));
     }
     alarms
+}
+
+/// Who was refused for want of a seat; only the leader knows.
+fn without_seat(measure: &Measure) -> Option<String> {
+    let waiting = measure.sessions.waiting();
+    let names: Vec<_> = waiting.iter().take(5).map(String::as_str).collect();
+    let more = if waiting.len() > 5 { " and others" } else { "" };
+    (!waiting.is_empty()).then(|| {
+        format!(
+            "{} node(s) wait for a seat ({}{more}): upgrade the licence, or take out nodes that are gone with `nodes remove`",
+            waiting.len(),
+            names.join(", ")
+        )
+    })
 }

@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use super::{
     alarm::{Alarms, MOST, OwnAlarm},
+    figures::{MemberFigures, Minute, Packets, Report, Told},
     spread::{Heard, Spread},
-    told::{MemberFigures, Minute, Packets, Report, Told},
     window::Window,
 };
 

@@ -5,8 +5,8 @@
 
 pub mod alarm;
 mod board;
+mod figures;
 mod spread;
-mod told;
 mod window;
 
 use std::{
@@ -14,13 +14,17 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
+use krakend_gossip::Gossip;
+use krakend_raft::GroupHandle;
 use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
 
-use crate::{app::App, clock, nodes::ask_leader};
+use crate::{clock, nodes::Sessions, relay, trust::Trust};
 use board::{Board, Reading};
+use figures::{Packets, Report, Snapshot};
 use spread::has_gone;
-pub use told::{MemberFigures, Minute, Told};
-use told::{Packets, Report, Snapshot};
+
+pub use figures::{MemberFigures, Minute, Told};
 
 const TELL_EVERY: Duration = Duration::from_secs(10);
 /// Who asks again within this gets the same answer.
@@ -30,142 +34,152 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 const SETTLE_IN: Duration = Duration::from_secs(10);
 
 /// What this manager measures and knows of the others' figures.
-#[derive(Debug)]
 pub struct Measure {
+    group: GroupHandle,
+    gossip: Gossip,
+    trust: Arc<Trust>,
+    sessions: Arc<Sessions>,
     board: Mutex<Board>,
     /// The newest answer, and when it came.
     told: tokio::sync::Mutex<Option<(Instant, Arc<Told>)>>,
 }
 
-impl Default for Measure {
-    fn default() -> Self {
+impl Measure {
+    pub fn new(
+        group: &GroupHandle,
+        gossip: &Gossip,
+        trust: &Arc<Trust>,
+        sessions: &Arc<Sessions>,
+    ) -> Self {
         Self {
+            group: group.clone(),
+            gossip: gossip.clone(),
+            trust: trust.clone(),
+            sessions: sessions.clone(),
             board: Mutex::new(Board::new(Instant::now())),
             told: tokio::sync::Mutex::default(),
         }
     }
-}
 
-impl Measure {
     fn board(&self) -> MutexGuard<'_, Board> {
         self.board.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Measures until the manager stops.
-pub async fn run(app: App) -> anyhow::Result<()> {
+pub async fn run(measure: Arc<Measure>, stop: CancellationToken) -> anyhow::Result<()> {
     tokio::select! {
-        () = listen(&app) => {}
-        () = tell(&app) => {}
-        () = app.stop.cancelled() => {}
+        () = listen(&measure) => {}
+        () = tell(&measure) => {}
+        () = stop.cancelled() => {}
     }
     Ok(())
 }
 
 /// Notes when gossip tells that somebody has gone. In a task of its own, because what takes long here would count as gossip's time.
-async fn listen(app: &App) {
+async fn listen(measure: &Measure) {
     let begun = Instant::now();
-    let mut events = app.gossip.events();
+    let mut events = measure.gossip.events();
     loop {
         match events.recv().await {
             Ok(member) if has_gone(&member) && begun.elapsed() >= SETTLE_IN => {
-                app.measure.board().heard.note(member.id, Instant::now());
+                measure.board().heard.note(member.id, Instant::now());
             }
             Ok(_) | Err(RecvError::Lagged(_)) => {}
-            Err(RecvError::Closed) => return app.stop.cancelled().await,
+            Err(RecvError::Closed) => return std::future::pending().await,
         }
     }
 }
 
-async fn tell(app: &App) {
+async fn tell(measure: &Measure) {
     let mut due = tokio::time::interval(TELL_EVERY);
     loop {
         due.tick().await;
-        told(app).await;
+        told(measure).await;
     }
 }
 
 /// What the leader knows now, or a second ago; without a leader what this manager knows.
-pub async fn told(app: &App) -> Arc<Told> {
-    let mut newest = app.measure.told.lock().await;
+pub async fn told(measure: &Measure) -> Arc<Told> {
+    let mut newest = measure.told.lock().await;
     if let Some((at, told)) = &*newest
         && at.elapsed() < FRESH
     {
         return told.clone();
     }
-    let leads = app.group.leadership().borrow().is_me;
+    let leads = measure.group.leadership().borrow().is_me;
     let told = Arc::new(match leads {
-        true => lead(app).await,
-        false => follow(app).await,
+        true => lead(measure).await,
+        false => follow(measure).await,
     });
     *newest = Some((Instant::now(), told.clone()));
     told
 }
 
 /// What is wrong with each manager, as they said it lately; this one says it now.
-pub fn alarms(app: &App) -> alarm::Alarms {
-    let mut alarms = app.measure.board().alarms(Instant::now());
-    alarms.insert(app.group.identity().manager_id, alarm::own(app));
+pub fn alarms(measure: &Measure) -> alarm::Alarms {
+    let mut alarms = measure.board().alarms(Instant::now());
+    alarms.insert(measure.group.identity().manager_id, alarm::own(measure));
     alarms
 }
 
 /// Answers a manager that tells its figures to this one, the leader.
-pub async fn answer(app: &App, report: &[u8]) -> Vec<u8> {
+pub async fn answer(measure: &Measure, report: &[u8]) -> Vec<u8> {
     // Of a later version that changed more than it may.
     let Ok(report) = serde_json::from_slice::<Report>(report) else {
         return Vec::new();
     };
-    app.measure.board().take(report.clone(), Instant::now());
-    serde_json::to_vec(&lead(app).await.to(&report)).unwrap_or_default()
+    measure.board().take(report.clone(), Instant::now());
+    serde_json::to_vec(&lead(measure).await.to(&report)).unwrap_or_default()
 }
 
-async fn lead(app: &App) -> Told {
-    let paces = app.group.paces().await;
-    let told = app.measure.board().lead(&read(app), &paces);
-    with_own(app, told)
+async fn lead(measure: &Measure) -> Told {
+    let paces = measure.group.paces().await;
+    let told = measure.board().lead(&read(measure), &paces);
+    with_own(measure, told)
 }
 
-async fn follow(app: &App) -> Told {
-    let report = app.measure.board().report(&read(app));
+async fn follow(measure: &Measure) -> Told {
+    let report = measure.board().report(&read(measure));
     let asked = serde_json::to_vec(&report).unwrap_or_default();
-    let answer = ask_leader(app, asked, ANSWER_WITHIN).await;
+    let answer = relay::ask_leader(&measure.group, relay::FIGURES, asked, ANSWER_WITHIN).await;
     let told = answer.and_then(|it| serde_json::from_slice::<Told>(&it).ok());
-    let mut board = app.measure.board();
+    let mut board = measure.board();
     match told {
         Some(told) => board.learn(told, &report, Instant::now()),
-        None => with_own(app, board.follow()),
+        None => with_own(measure, board.follow()),
     }
 }
 
-fn read(app: &App) -> Reading {
-    let status = app.group.status();
+fn read(measure: &Measure) -> Reading {
+    let status = measure.group.status();
     let last_index = status.last_log_index.unwrap_or(0);
     let behind = status.members.iter().filter_map(|member| {
         let behind = last_index.saturating_sub(member.matched?);
         Some((member.id, behind))
     });
-    let counters = app.gossip.counters();
+    let counters = measure.gossip.counters();
     Reading {
         at: Instant::now(),
         now_ms: clock::now_ms(),
-        me: app.group.identity().manager_id,
-        syncs: app.group.syncs(),
-        commits: app.group.commits(),
+        me: measure.group.identity().manager_id,
+        syncs: measure.group.syncs(),
+        commits: measure.group.commits(),
         packets: Packets {
             refused: counters.bad_mac + counters.malformed + counters.oversized,
             replayed: counters.replayed,
         },
         last_index,
         behind: behind.collect(),
-        alarms: alarm::own(app),
+        alarms: alarm::own(measure),
     }
 }
 
 /// With what any manager knows by itself.
-fn with_own(app: &App, told: Told) -> Told {
-    let mut round_trips = app.gossip.round_trips();
+fn with_own(measure: &Measure, told: Told) -> Told {
+    let mut round_trips = measure.gossip.round_trips();
     round_trips.sort_unstable();
-    let snapshot = app.group.disk().snapshot.map(|it| Snapshot {
+    let snapshot = measure.group.disk().snapshot.map(|it| Snapshot {
         index: it.index,
         written_ms: it
             .written
@@ -173,7 +187,7 @@ fn with_own(app: &App, told: Told) -> Told {
             .map_or(0, |it| it.as_millis() as u64),
     });
     Told {
-        state_bytes: app.group.state_bytes(),
+        state_bytes: measure.group.state_bytes(),
         snapshot,
         probe_p50_us: quantile(&round_trips, 0.5).map(|it| it.as_micros() as u64),
         probe_p99_us: quantile(&round_trips, 0.99).map(|it| it.as_micros() as u64),

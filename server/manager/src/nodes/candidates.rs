@@ -15,11 +15,8 @@ use krakend_proto::node::{CheckDocument, DocumentChunk, question::Question as As
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
-use super::{
-    CHUNK_BYTES,
-    ask::{ask_here, ask_to_judge},
-};
-use crate::app::App;
+use super::{CHUNK_BYTES, NodePort, ask::ask_here};
+use crate::relay;
 
 /// For all of it.
 const WITHIN: Duration = Duration::from_secs(5);
@@ -76,10 +73,10 @@ impl Drop for Held<'_> {
 }
 
 /// The document, for a node that was asked about it.
-pub fn download(app: &App, node_id: NodeId, digest: &Digest) -> Option<Vec<DocumentChunk>> {
-    let state = app.group.stale().state;
+pub fn download(port: &NodePort, node_id: NodeId, digest: &Digest) -> Option<Vec<DocumentChunk>> {
+    let state = port.group.stale().state;
     let fleet = &state.node(node_id)?.fleet;
-    let body = app.sessions.candidates.get(fleet, digest)?;
+    let body = port.sessions.candidates.get(fleet, digest)?;
     let data = (0..body.len()).step_by(CHUNK_BYTES);
     let data = data.map(|at| body.slice(at..body.len().min(at + CHUNK_BYTES)));
     Some(data.map(|data| DocumentChunk { data }).collect())
@@ -99,9 +96,9 @@ type Unheard = String;
 type Told = Result<(String, Option<String>), Unheard>;
 
 /// The word of a KrakenD that serves the fleet, whichever manager this is.
-pub async fn heard(app: &App, fleet: &FleetName, body: &[u8]) -> Result<Heard, Unheard> {
-    if app.group.leadership().borrow().is_me {
-        return judge(app, fleet, Bytes::copy_from_slice(body)).await;
+pub async fn heard(port: &NodePort, fleet: &FleetName, body: &[u8]) -> Result<Heard, Unheard> {
+    if port.group.leadership().borrow().is_me {
+        return judge(port, fleet, Bytes::copy_from_slice(body)).await;
     }
     let unheard = |why: &str| format!("no node could be asked, because {why}");
     let body = zstd::bulk::compress(body, 1).map_err(|error| unheard(&error.to_string()))?;
@@ -115,16 +112,17 @@ pub async fn heard(app: &App, fleet: &FleetName, body: &[u8]) -> Result<Heard, U
         body,
     };
     let relayed = postcard::to_stdvec(&relayed).map_err(|error| unheard(&error.to_string()))?;
-    let answer = ask_to_judge(app, relayed, WITHIN).await;
+    let within = WITHIN + relay::ON_THE_WAY;
+    let answer = relay::ask_leader(&port.group, relay::CANDIDATE, relayed, within).await;
     let told = answer.and_then(|answer| postcard::from_bytes::<Told>(&answer).ok());
     let told = told.unwrap_or_else(|| Err(unheard("no leader answered that knows how")));
     told.map(|(by, refusal)| Heard { by, refusal })
 }
 
 /// Answers another manager.
-pub async fn answer(app: &App, question: &[u8]) -> Vec<u8> {
+pub async fn answer(port: &NodePort, question: &[u8]) -> Vec<u8> {
     let told: Told = match read(question) {
-        Some((fleet, body)) => judge(app, &fleet, body)
+        Some((fleet, body)) => judge(port, &fleet, body)
             .await
             .map(|heard| (heard.by, heard.refusal)),
         None => Err("the leader could not read the document".into()),
@@ -139,13 +137,13 @@ fn read(question: &[u8]) -> Option<(FleetName, Bytes)> {
 }
 
 /// Asks one node, and another one where that takes long. The first answer counts.
-async fn judge(app: &App, fleet: &FleetName, body: Bytes) -> Result<Heard, Unheard> {
-    let mut nodes = able(app, fleet).into_iter().take(MAX_ASKED);
+async fn judge(port: &NodePort, fleet: &FleetName, body: Bytes) -> Result<Heard, Unheard> {
+    let mut nodes = able(port, fleet).into_iter().take(MAX_ASKED);
     let Some(first) = nodes.next() else {
         return Err("no node with a KrakenD that could be asked is connected".into());
     };
     let (sha256, size_bytes) = (sha2::Sha256::digest(&body), body.len() as u64);
-    let Some(held) = app.sessions.candidates.hold(fleet, body) else {
+    let Some(held) = port.sessions.candidates.hold(fleet, body) else {
         return Err("the nodes are busy with other documents".into());
     };
     let question = CheckDocument {
@@ -155,7 +153,7 @@ async fn judge(app: &App, fleet: &FleetName, body: Bytes) -> Result<Heard, Unhea
     };
     let until = Instant::now() + WITHIN;
     let mut asked = FuturesUnordered::new();
-    asked.push(ask(app, first, question.clone()));
+    asked.push(ask(port, first, question.clone()));
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let pause = match nodes.len() {
@@ -169,7 +167,7 @@ async fn judge(app: &App, fleet: &FleetName, body: Bytes) -> Result<Heard, Unhea
         }
         match nodes.next() {
             Some(next) if Instant::now() < until => {
-                asked.push(ask(app, next, question.clone()));
+                asked.push(ask(port, next, question.clone()));
             }
             _ if asked.is_empty() || Instant::now() >= until => {
                 let within = WITHIN.as_secs();
@@ -181,13 +179,13 @@ async fn judge(app: &App, fleet: &FleetName, body: Bytes) -> Result<Heard, Unhea
 }
 
 /// The fleet's nodes that can be asked, in an order of chance.
-fn able(app: &App, fleet: &FleetName) -> Vec<NodeId> {
-    let state = app.group.stale().state;
+fn able(port: &NodePort, fleet: &FleetName) -> Vec<NodeId> {
+    let state = port.group.stale().state;
     let nodes = state.nodes_of(fleet);
     let nodes = nodes.filter(|node| node.gateway == GatewayKind::Krakend);
     let mut nodes: Vec<_> = nodes.map(|node| node.id).collect();
     nodes.retain(|id| {
-        let session = app.sessions.info(*id);
+        let session = port.sessions.info(*id);
         session.is_some_and(|session| session.checks_documents)
     });
     if !nodes.is_empty() {
@@ -198,9 +196,9 @@ fn able(app: &App, fleet: &FleetName) -> Vec<NodeId> {
 }
 
 /// `None` from a node that could not run the check.
-async fn ask(app: &App, node_id: NodeId, question: CheckDocument) -> Option<Heard> {
+async fn ask(port: &NodePort, node_id: NodeId, question: CheckDocument) -> Option<Heard> {
     let question = Asks::CheckDocument(question);
-    let answer = ask_here(app, node_id, question, WITHIN).await.ok()?;
+    let answer = ask_here(port, node_id, question, WITHIN).await.ok()?;
     if !answer.problem.is_empty() {
         tracing::debug!(
             "{} did not check a document: {}",
@@ -209,7 +207,7 @@ async fn ask(app: &App, node_id: NodeId, question: CheckDocument) -> Option<Hear
         );
         return None;
     }
-    let state = app.group.stale().state;
+    let state = port.group.stale().state;
     let node = state.node(node_id)?;
     Some(Heard {
         by: format!("KrakenD {} on {}", node.gateway_version, node.name),

@@ -12,11 +12,10 @@ use krakend_proto::{
 use krakend_raft::ProposeError;
 use tonic::{Request, Status};
 
-use super::find;
+use super::{NodePort, find};
 use crate::{
-    app::App,
     clock,
-    control::propose,
+    propose::propose,
     trust::{Authority, CertifiedRole, not_after_ms, role_of},
 };
 
@@ -61,8 +60,8 @@ fn refused(code: &str, message: String) -> Unfit {
 }
 
 /// The node that the caller's certificate names, as long as that holds.
-pub fn certified<T>(app: &App, request: &Request<T>) -> Result<Certified, Unfit> {
-    let certified = certified_once(app, request)?;
+pub fn certified<T>(port: &NodePort, request: &Request<T>) -> Result<Certified, Unfit> {
+    let certified = certified_once(port, request)?;
     if certified.expired {
         let end = clock::rfc3339(certified.certificate.not_after_ms);
         return Err(refused(
@@ -74,26 +73,26 @@ pub fn certified<T>(app: &App, request: &Request<T>) -> Result<Certified, Unfit>
 }
 
 /// The same, also for a certificate that has run out and may be exchanged.
-pub fn certified_once<T>(app: &App, request: &Request<T>) -> Result<Certified, Unfit> {
+pub fn certified_once<T>(port: &NodePort, request: &Request<T>) -> Result<Certified, Unfit> {
     let certificates = request.peer_certs().ok_or_else(|| {
         Unfit::Status(Status::unauthenticated(
             "no client certificate: enrol with a join token first",
         ))
     })?;
-    let certified = judge(app, &certificates)?;
+    let certified = judge(port, &certificates)?;
     Ok(Certified {
         peer: request.remote_addr(),
         ..certified
     })
 }
 
-fn judge(app: &App, chain: &[CertificateDer<'_>]) -> Result<Certified, Unfit> {
-    let ring = app.trust.ring();
+fn judge(port: &NodePort, chain: &[CertificateDer<'_>]) -> Result<Certified, Unfit> {
+    let ring = port.trust.ring();
     let secret = |root: usize| ring.all().nth(root).map_or(ring.in_use().id, |it| it.id);
-    let (secret, expired) = match app.trust.nodes().judge(chain) {
+    let (secret, expired) = match port.trust.nodes().judge(chain) {
         Judgement::Trusted { root } => (secret(root), false),
         Judgement::Expired { root, not_after_ms } => {
-            outlived(app, not_after_ms)?;
+            outlived(port, not_after_ms)?;
             (secret(root), true)
         }
         Judgement::Unknown { reason } => {
@@ -124,8 +123,8 @@ fn judge(app: &App, chain: &[CertificateDer<'_>]) -> Result<Certified, Unfit> {
     }
 }
 
-fn outlived(app: &App, not_after_ms: u64) -> Result<(), Unfit> {
-    let now_ms = clock::decide_ms(&app.group.stale().state);
+fn outlived(port: &NodePort, not_after_ms: u64) -> Result<(), Unfit> {
+    let now_ms = clock::decide_ms(&port.group.stale().state);
     if CertificateLife::may_renew(not_after_ms, now_ms) {
         return Ok(());
     }
@@ -141,17 +140,17 @@ fn outlived(app: &App, not_after_ms: u64) -> Result<(), Unfit> {
 
 /// Certifies a node's key with the secret in use.
 pub fn issue(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     fleet: &FleetName,
     csr_pem: &str,
 ) -> Result<String, Status> {
     // One of the old authority would have to be exchanged at once.
-    if let Some(id) = app.trust.lacks(&app.group) {
+    if let Some(id) = port.trust.lacks(&port.group) {
         return Err(Status::unavailable(crate::trust::missing_text(id)));
     }
-    let end_ms = clock::decide_ms(&app.group.stale().state) + app.trust.life.life_ms;
-    let ring = app.trust.ring();
+    let end_ms = clock::decide_ms(&port.group.stale().state) + port.trust.life.life_ms;
+    let ring = port.trust.ring();
     let issued = ring
         .in_use()
         .authority
@@ -161,7 +160,7 @@ pub fn issue(
 
 /// Exchanges a node's certificate. One that has run out is exchanged for nodes that the group knows.
 pub async fn renew(
-    app: &App,
+    port: &NodePort,
     certified: &Certified,
     request: &wire::RenewRequest,
 ) -> Result<wire::RenewResponse, Status> {
@@ -173,8 +172,8 @@ pub async fn renew(
     let node_id = certified.node_id;
     let fleet = |state: &ClusterState| state.node(node_id).map(|node| node.fleet.clone());
     let known = match certified.expired {
-        true => find(app, fleet).await?,
-        false => app.group.look(fleet),
+        true => find(port, fleet).await?,
+        false => port.group.look(fleet),
     };
     if certified.expired && known.is_none() {
         return Err(Status::permission_denied(
@@ -182,27 +181,27 @@ pub async fn renew(
         ));
     }
     let fleet = known.as_ref().unwrap_or(&certified.fleet);
-    let certificate_pem = issue(app, node_id, fleet, &request.csr_pem)?;
+    let certificate_pem = issue(port, node_id, fleet, &request.csr_pem)?;
     tracing::info!("renewed the certificate of {}", node_id.krakend());
     Ok(wire::RenewResponse { certificate_pem })
 }
 
 /// The certificate that a node says it has on disk now.
-pub fn kept(app: &App, node_id: NodeId, pem: &str) -> Option<NodeCertificate> {
+pub fn kept(port: &NodePort, node_id: NodeId, pem: &str) -> Option<NodeCertificate> {
     use rustls::pki_types::pem::PemObject;
     let chain = CertificateDer::pem_slice_iter(pem.as_bytes());
     let chain: Vec<_> = chain.take(4).collect::<Result<_, _>>().ok()?;
-    let certified = judge(app, &chain).ok()?;
+    let certified = judge(port, &chain).ok()?;
     (certified.node_id == node_id).then_some(certified.certificate)
 }
 
 /// Writes down what a node's certificate stands on, for whoever rotates the secret.
 pub async fn record(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     certificate: NodeCertificate,
 ) -> Result<(), Status> {
-    let state = app.group.stale().state;
+    let state = port.group.stale().state;
     if state.certificate(node_id) == Some(&certificate) {
         return Ok(());
     }
@@ -210,15 +209,15 @@ pub async fn record(
         node_id,
         certificate,
     };
-    match propose(app, command).await {
+    match propose(&port.group, command).await {
         Ok(_) | Err(ProposeError::Rejected { .. }) => Ok(()),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }
 }
 
 /// Writes down where a node's own figures can be read. A hint for Prometheus: without it the session goes on.
-pub async fn metrics_address(app: &App, node_id: NodeId, address: &str) {
-    let state = app.group.stale().state;
+pub async fn metrics_address(port: &NodePort, node_id: NodeId, address: &str) {
+    let state = port.group.stale().state;
     let parses = address.parse::<std::net::SocketAddr>().is_ok();
     if !parses || state.metrics_address(node_id) == Some(address) {
         return;
@@ -227,37 +226,37 @@ pub async fn metrics_address(app: &App, node_id: NodeId, address: &str) {
         node_id,
         address: address.into(),
     };
-    if let Err(error) = propose(app, command).await {
+    if let Err(error) = propose(&port.group, command).await {
         tracing::debug!("a metrics address was not written: {error}");
     }
 }
 
 /// Whether a node should fetch a new certificate.
-pub fn is_due(app: &App, certificate: &NodeCertificate) -> bool {
-    let now_ms = clock::decide_ms(&app.group.stale().state);
-    let in_use: SecretId = app.trust.ring().in_use().id;
-    certificate.secret != in_use || app.trust.life.is_due(certificate.not_after_ms, now_ms)
+pub fn is_due(port: &NodePort, certificate: &NodeCertificate) -> bool {
+    let now_ms = clock::decide_ms(&port.group.stale().state);
+    let in_use: SecretId = port.trust.ring().in_use().id;
+    certificate.secret != in_use || port.trust.life.is_due(certificate.not_after_ms, now_ms)
 }
 
 /// Whom a node believes, and whether it should fetch a new certificate.
-pub fn trust(app: &App, certificate: &NodeCertificate) -> wire::Trust {
-    let ring = app.trust.ring();
-    let state = app.group.stale().state;
+pub fn trust(port: &NodePort, certificate: &NodeCertificate) -> wire::Trust {
+    let ring = port.trust.ring();
+    let state = port.group.stale().state;
     let spread_ms = state.nodes().count() as u64 * RENEW_EVERY_MS;
     wire::Trust {
         ca_pem: ring.roots_pem(),
-        lease_verifying_keys: lease_keys(app),
-        renew: is_due(app, certificate),
+        lease_verifying_keys: lease_keys(port),
+        renew: is_due(port, certificate),
         spread_ms: spread_ms
             .min(MAX_SPREAD_MS)
-            .min(app.trust.life.life_ms / 12),
+            .min(port.trust.life.life_ms / 12),
         time_ms: clock::decide_ms(&state),
     }
 }
 
 /// What leases may be signed with, the one in use first.
-pub fn lease_keys(app: &App) -> Vec<bytes::Bytes> {
-    let ring = app.trust.ring();
+pub fn lease_keys(port: &NodePort) -> Vec<bytes::Bytes> {
+    let ring = port.trust.ring();
     let keys = ring.all().map(|it| it.lease_signer.verifying_key());
     keys.map(|key| key.to_vec().into()).collect()
 }

@@ -13,14 +13,13 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::{
+    NodePort,
     certified::{issue, lease_keys},
     find,
 };
 use crate::{
-    app::App,
     clock,
-    http::{self, Ended},
-    trust::{self, Authority},
+    trust::{self, Authority, Ended},
 };
 
 /// Less than a newcomer waits for its answer.
@@ -31,7 +30,7 @@ const NONCE_BYTES: usize = 32;
 /// Exchanges a join token for an identity. The use of the token is committed before anything is signed, and counts once for a node
 /// that asks again because the answer was lost.
 pub async fn enroll(
-    app: &App,
+    port: &NodePort,
     peer: Option<IpAddr>,
     request: wire::EnrollRequest,
 ) -> Result<wire::EnrollResponse, Status> {
@@ -43,8 +42,8 @@ pub async fn enroll(
         ));
     }
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
-    known(app, peer, (token_id, secret_sha256)).await?;
-    let node_id = choose_id(app, &request.wanted_node_id).await?;
+    known(port, peer, (token_id, secret_sha256)).await?;
+    let node_id = choose_id(port, &request.wanted_node_id).await?;
     let bad_request =
         |error: rcgen::Error| Status::invalid_argument(format!("the certificate request: {error}"));
     // A bad request costs no use of the token.
@@ -54,28 +53,28 @@ pub async fn enroll(
         secret_sha256,
         node_id,
     };
-    let fleet = match let_in(app, (token_id, secret_sha256), &request.nonce, command).await? {
+    let fleet = match let_in(port, (token_id, secret_sha256), &request.nonce, command).await? {
         Applied::Enrolled { fleet } => fleet,
         other => return Err(Status::internal(format!("unexpected answer {other:?}"))),
     };
-    let certificate_pem = issue(app, node_id, &fleet, &request.csr_pem)?;
+    let certificate_pem = issue(port, node_id, &fleet, &request.csr_pem)?;
     tracing::info!("certified {} for fleet {fleet}", node_id.krakend());
     Ok(wire::EnrollResponse {
         node_id: node_id.0.as_bytes().to_vec().into(),
         certificate_pem,
-        ca_pem: app.trust.ring().roots_pem(),
+        ca_pem: port.trust.ring().roots_pem(),
         fleet: fleet.to_string(),
-        gossip_keys: Some(gossip_keys(app)),
-        lease_verifying_key: lease_keys(app).swap_remove(0),
-        lease_verifying_keys: lease_keys(app),
-        managers: managers(app),
+        gossip_keys: Some(gossip_keys(port)),
+        lease_verifying_key: lease_keys(port).swap_remove(0),
+        lease_verifying_keys: lease_keys(port),
+        managers: managers(port),
     })
 }
 
 /// Exchanges a manager's join token for the group secret. The use is committed first, and counts once for a newcomer that
 /// asks again because the answer was lost.
 pub async fn enroll_manager(
-    app: &App,
+    port: &NodePort,
     peer: Option<IpAddr>,
     request: wire::EnrollManagerRequest,
 ) -> Result<wire::EnrollManagerResponse, Status> {
@@ -87,15 +86,15 @@ pub async fn enroll_manager(
         ));
     }
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
-    known(app, peer, (token_id, secret_sha256)).await?;
+    known(port, peer, (token_id, secret_sha256)).await?;
     let command = Command::EnrollManager {
         token_id,
         secret_sha256,
     };
-    let_in(app, (token_id, secret_sha256), &request.nonce, command).await?;
+    let_in(port, (token_id, secret_sha256), &request.nonce, command).await?;
     tracing::info!("gave the group secret to a new manager, by join token {token_id}");
-    let members = app.group.status().members;
-    let ring = app.trust.ring();
+    let members = port.group.status().members;
+    let ring = port.trust.ring();
     Ok(wire::EnrollManagerResponse {
         group_secret: ring.in_use().secret.reveal().to_vec().into(),
         group_secrets: ring
@@ -112,29 +111,33 @@ pub async fn enroll_manager(
 
 /// Refuses a join token that the group does not know. This manager asks it about one that it does not know itself, which may have
 /// been made a moment ago; but not for an address that has shown many wrong ones.
-async fn known(app: &App, peer: Option<IpAddr>, token: (TokenId, Digest)) -> Result<(), Status> {
+async fn known(
+    port: &NodePort,
+    peer: Option<IpAddr>,
+    token: (TokenId, Digest),
+) -> Result<(), Status> {
     let (id, secret_sha256) = token;
     let look = |state: &ClusterState| {
         let kept = state.join_token(id);
         kept.filter(|it| it.secret_sha256 == secret_sha256)
             .map(drop)
     };
-    if app.group.look(look).is_some() {
+    if port.group.look(look).is_some() {
         return Ok(());
     }
-    let limits = &app.http.joining;
-    let told = |failure: http::Failure| Status::unavailable(failure.0.detail);
-    limits.look(peer, None, Instant::now()).map_err(told)?;
-    let found = http::find(app, Instant::now() + LET_IN_WITHIN, look).await;
+    let limits = &port.joining;
+    let allowed = limits.look(peer, None, Instant::now());
+    allowed.map_err(|limit| Status::unavailable(limit.detail))?;
+    let found = super::find(port, LET_IN_WITHIN, look).await;
     if !matches!(found, Ok(None)) {
         let id = matches!(found, Ok(Some(()))).then_some(id);
         limits.take_back(peer, id, Instant::now());
     }
-    if found.map_err(told)?.is_some() {
+    if found?.is_some() {
         return Ok(());
     }
-    let state = app.group.stale().state;
-    let ended = Ended::of_join_token(&state, &app.trust.ring(), (id, &secret_sha256));
+    let state = port.group.stale().state;
+    let ended = Ended::of_join_token(&state, &port.trust.ring(), (id, &secret_sha256));
     Err(Status::permission_denied(match ended {
         Ended::Unknown => Rejected::JoinTokenUnknown.to_string(),
         ended => format!(
@@ -145,7 +148,7 @@ async fn known(app: &App, peer: Option<IpAddr>, token: (TokenId, Digest)) -> Res
 
 /// What the group says to a newcomer, also where it has said so before.
 async fn let_in(
-    app: &App,
+    port: &NodePort,
     token: (TokenId, Digest),
     nonce: &[u8],
     enroll: Command,
@@ -154,11 +157,11 @@ async fn let_in(
     let command = match nonce.len() {
         // Of an earlier version.
         0 => enroll,
-        NONCE_BYTES => once(app, token, (nonce, until), enroll).await?,
+        NONCE_BYTES => once(port, token, (nonce, until), enroll).await?,
         _ => return Err(Status::invalid_argument("a nonce has 32 bytes")),
     };
     let denied = |rejected: Rejected| Status::permission_denied(rejected.to_string());
-    match app.group.propose(command, until).await {
+    match port.group.propose(command, until).await {
         Ok(proposed) => match proposed.applied {
             Applied::Replayed { result, .. } => result.map_err(denied),
             applied => Ok(applied),
@@ -171,13 +174,13 @@ async fn let_in(
 /// Takes a use off the token unless the same newcomer has done so. Only a token that is good, or was good for this newcomer, leaves a
 /// key in the state: else anybody could push out those of others.
 async fn once(
-    app: &App,
+    port: &NodePort,
     (token_id, secret_sha256): (TokenId, Digest),
     (nonce, until): (&[u8], Instant),
     enroll: Command,
 ) -> Result<Command, Status> {
     let key = key(token_id, nonce);
-    let view = app.group.linearizable(until).await;
+    let view = port.group.linearizable(until).await;
     let state = view
         .map_err(|error| Status::unavailable(error.to_string()))?
         .state;
@@ -204,11 +207,11 @@ fn key(token_id: TokenId, nonce: &[u8]) -> String {
 }
 
 /// An id that the node had before is given back only while nobody runs under it.
-async fn choose_id(app: &App, wanted: &[u8]) -> Result<NodeId, Status> {
+async fn choose_id(port: &NodePort, wanted: &[u8]) -> Result<NodeId, Status> {
     let Some(wanted) = Uuid::from_slice(wanted).ok().map(NodeId) else {
         return Ok(NodeId(Uuid::new_v4()));
     };
-    match find(app, |state| state.node(wanted).map(|node| node.state)).await? {
+    match find(port, |state| state.node(wanted).map(|node| node.state)).await? {
         Some(NodeState::Down | NodeState::Removed) => Ok(wanted),
         // A new id would take a second seat.
         Some(_) => Err(Status::unavailable(format!(
@@ -220,9 +223,9 @@ async fn choose_id(app: &App, wanted: &[u8]) -> Result<NodeId, Status> {
 }
 
 /// The gossip keys, the one in use first.
-pub fn gossip_keys(app: &App) -> wire::KeyRing {
-    let state = app.group.stale().state;
-    let keys = trust::gossip_keys(&app.trust.ring(), state.keyring());
+pub fn gossip_keys(port: &NodePort) -> wire::KeyRing {
+    let state = port.group.stale().state;
+    let keys = trust::gossip_keys(&port.trust.ring(), state.keyring());
     let encrypting = keys.iter().enumerate().filter(|(_, key)| key.encrypts);
     wire::KeyRing {
         encrypting: encrypting.fold(0, |bits, (at, _)| bits | 1 << at),
@@ -232,8 +235,8 @@ pub fn gossip_keys(app: &App) -> wire::KeyRing {
 }
 
 /// Every manager's node address.
-pub fn managers(app: &App) -> Vec<String> {
-    let members = app.group.status().members;
+pub fn managers(port: &NodePort) -> Vec<String> {
+    let members = port.group.status().members;
     members
         .into_iter()
         .map(|member| member.node.node_address)
@@ -246,7 +249,7 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::{control::propose, http::tests::Manager};
+    use crate::{http::tests::Manager, propose::propose};
 
     fn token_for_one(id: Uuid, secret: &[u8], role: JoinRole) -> Command {
         Command::CreateJoinToken(JoinTokenRecord {
@@ -264,10 +267,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_whose_answer_was_lost_enrols_by_the_same_token_and_no_other_does() {
         let manager = Manager::start().await;
-        let app = &manager.app;
+        let port = &manager.api.nodes;
         let (id, secret) = (Uuid::from_u128(8), &b"the token's"[..]);
         let create = token_for_one(id, secret, JoinRole::Node);
-        propose(app, create).await.expect("a token");
+        propose(&port.group, create).await.expect("a token");
         let key = rcgen::KeyPair::generate().expect("a key");
         let request = rcgen::CertificateParams::default().serialize_request(&key);
         let csr_pem = request.and_then(|it| it.pem()).expect("a request");
@@ -279,7 +282,7 @@ mod tests {
                 nonce: vec![nonce; NONCE_BYTES].into(),
                 ..wire::EnrollRequest::default()
             };
-            enroll(app, None, request)
+            enroll(port, None, request)
         };
         let first = ask(1).await.expect("enrolled");
         assert_eq!(ask(1).await.expect("enrolled again").fleet, first.fleet);
@@ -291,17 +294,17 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_new_manager_whose_answer_was_lost_is_let_in_by_the_same_token_and_no_other_is() {
         let manager = Manager::start().await;
-        let app = &manager.app;
+        let port = &manager.api.nodes;
         let (id, secret) = (Uuid::from_u128(7), &b"the token's"[..]);
         let create = token_for_one(id, secret, JoinRole::Manager);
-        propose(app, create).await.expect("a token");
+        propose(&port.group, create).await.expect("a token");
         let ask = |secret: &[u8], nonce: &[u8]| {
             let request = wire::EnrollManagerRequest {
                 token_id: id.as_bytes().to_vec().into(),
                 token_secret: secret.to_vec().into(),
                 nonce: nonce.to_vec().into(),
             };
-            enroll_manager(app, None, request)
+            enroll_manager(port, None, request)
         };
         let (one, other) = ([1; NONCE_BYTES], [2; NONCE_BYTES]);
         let first = ask(secret, &one).await.expect("let in");
@@ -314,13 +317,13 @@ mod tests {
         }
         let left = |nonce: &[u8]| {
             let key = key(id, nonce);
-            app.group.look(|state| state.first_answer(&key).is_some())
+            port.group.look(|state| state.first_answer(&key).is_some())
         };
         assert!(left(&one) && !left(&other), "who is refused leaves no key");
 
         let by = "admin".into();
         let revoke = Command::RevokeToken { id, by };
-        propose(app, revoke).await.expect("revoked");
+        propose(&port.group, revoke).await.expect("revoked");
         assert!(ask(secret, &one).await.is_err(), "revoked");
         manager.stop().await;
     }

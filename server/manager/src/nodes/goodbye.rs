@@ -3,17 +3,20 @@
 use std::time::{Duration, Instant};
 
 use krakend_domain::{ClusterState, Command, Millis, NodeId};
-use krakend_proto::node::{self as wire, manager_message::Message as Out};
+use krakend_proto::{node as wire, node::manager_message::Message as Out};
 use tonic::Status;
 
-use super::registration::{Admission, registered};
-use crate::{app::App, control::propose};
+use super::{
+    NodePort,
+    registration::{Admission, registered},
+};
+use crate::propose::propose;
 
 const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 
 /// Comes back when it is committed. The session knows until when the node's lease lasts, and so names what it ends.
 pub(super) async fn leave(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     until_ms: Millis,
     for_good: bool,
@@ -23,7 +26,7 @@ pub(super) async fn leave(
         until_ms,
         hold_seat: !for_good,
     };
-    propose(app, command)
+    propose(&port.group, command)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
     tracing::info!("{} left", node_id.krakend());
@@ -31,9 +34,9 @@ pub(super) async fn leave(
 }
 
 /// Admits a node that got no answer to its goodbye, or tells it that all is done.
-pub(super) async fn unanswered(app: &App, node_id: NodeId) -> Result<Admission, Status> {
+pub(super) async fn unanswered(port: &NodePort, node_id: NodeId) -> Result<Admission, Status> {
     // The leader before may have committed it.
-    let view = app
+    let view = port
         .group
         .linearizable(Instant::now() + CONFIRM_WITHIN)
         .await

@@ -7,7 +7,8 @@ use krakend_proto::{LeaseClaims, node as wire};
 use krakend_raft::ProposeError;
 use tonic::Status;
 
-use crate::{app::App, clock, control::propose};
+use super::NodePort;
+use crate::{clock, propose::propose};
 
 /// A renewal that was not written is tried again after this.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -55,17 +56,21 @@ impl Leases {
 
     /// The lease to be sent now, if any. All but the first, which the registration has paid for, are written before they are
     /// signed: a leader without a group renews nothing. `heard_ms` is the node's newest word on its boot clock.
-    pub async fn next(&mut self, app: &App, heard_ms: u64) -> Result<Option<wire::Lease>, Status> {
-        let state = app.group.stale().state;
+    pub async fn next(
+        &mut self,
+        port: &NodePort,
+        heard_ms: u64,
+    ) -> Result<Option<wire::Lease>, Status> {
+        let state = port.group.stale().state;
         let limits = state.license_status(clock::decide_ms(&state)).limits;
-        let third = Duration::from_millis(app.settings.lease_ms / 3);
+        let third = Duration::from_millis(port.settings.lease_ms / 3);
         if let Some(given) = &self.given {
             let due = given.at.elapsed() >= third.mul_f64(self.share)
                 || given.limits != limits
                 || given.epoch != state.meta().epoch
                 || self.key_changed;
             let soon = self.tried.is_some_and(|at| at.elapsed() < AGAIN);
-            if !due || soon || !self.renew(app).await? {
+            if !due || soon || !self.renew(port).await? {
                 return Ok(None);
             }
         }
@@ -75,18 +80,18 @@ impl Leases {
             limits,
             epoch: state.meta().epoch,
         });
-        Ok(lease(app, self.node_id, heard_ms))
+        Ok(lease(port, self.node_id, heard_ms))
     }
 
     /// Writes that the lease goes on. False: not now.
-    async fn renew(&mut self, app: &App) -> Result<bool, Status> {
+    async fn renew(&mut self, port: &NodePort) -> Result<bool, Status> {
         self.tried = Some(Instant::now());
-        let state = app.group.stale().state;
+        let state = port.group.stale().state;
         let command = Command::RenewLease {
             node_id: self.node_id,
-            until_ms: clock::decide_ms(&state).saturating_add(app.settings.lease_ms),
+            until_ms: clock::decide_ms(&state).saturating_add(port.settings.lease_ms),
         };
-        match propose(app, command).await {
+        match propose(&port.group, command).await {
             Ok(proposed) => {
                 if let Applied::Registered { lease_until_ms, .. } = proposed.applied {
                     self.until_ms = lease_until_ms;
@@ -105,8 +110,8 @@ impl Leases {
 }
 
 /// The limits, signed for this node; none for a node that the group has taken out.
-fn lease(app: &App, node_id: NodeId, heard_ms: u64) -> Option<wire::Lease> {
-    let state = app.group.stale().state;
+fn lease(port: &NodePort, node_id: NodeId, heard_ms: u64) -> Option<wire::Lease> {
+    let state = port.group.stale().state;
     let node = state.node(node_id)?;
     if !matches!(node.state, NodeState::Active | NodeState::Unreachable) {
         return None;
@@ -120,11 +125,11 @@ fn lease(app: &App, node_id: NodeId, heard_ms: u64) -> Option<wire::Lease> {
         max_nodes: limits.max_nodes,
         features: limits.features,
         issued_ms: now_ms,
-        duration_ms: app.settings.lease_ms,
+        duration_ms: port.settings.lease_ms,
         epoch: state.meta().epoch,
     };
     Some(wire::Lease {
         heard_ms,
-        ..app.trust.ring().in_use().lease_signer.sign(&claims)
+        ..port.trust.ring().in_use().lease_signer.sign(&claims)
     })
 }

@@ -19,6 +19,7 @@ mod waiting;
 
 use std::{
     pin::Pin,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -26,23 +27,20 @@ use anyhow::Context;
 use futures::Stream;
 use krakend_domain::ClusterState;
 use krakend_proto::{
-    node::{
-        self as wire,
-        node_service_server::{NodeService, NodeServiceServer},
-    },
+    node as wire,
+    node::node_service_server::{NodeService, NodeServiceServer},
     tls::accept,
 };
+use krakend_raft::GroupHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
-use crate::{app::App, http};
+use crate::{epoch::NewestObeyed, limits::Limits, settings::Settings, trust::Trust, watch::Watch};
 use certified::Unfit;
 
-pub use ask::{
-    AskNodeError, answer_relayed, ask_for_vote, ask_known, ask_last_minutes, ask_leader, ask_node,
-};
-pub use candidates::heard;
+pub use ask::{answer_relayed, ask_node};
+pub use candidates::{answer as answer_candidate, heard};
 pub use sessions::{SessionInfo, Sessions, Twins};
 
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
@@ -53,18 +51,31 @@ const STILL_THERE_EVERY: Duration = Duration::from_secs(60);
 /// Less than a node waits for its answer.
 const FIND_WITHIN: Duration = Duration::from_secs(5);
 
+/// What the service for nodes works with.
+pub struct NodePort {
+    pub settings: Arc<Settings>,
+    pub group: GroupHandle,
+    pub trust: Arc<Trust>,
+    pub sessions: Arc<Sessions>,
+    pub watch: Arc<Watch>,
+    pub newest_obeyed: NewestObeyed,
+    /// Apart from the API's limits: nodes that show a wrong join token again and again keep no person out.
+    pub joining: Limits,
+    pub stop: CancellationToken,
+}
+
 /// Serves the node port until the manager stops.
-pub async fn serve(app: App, listener: TcpListener) -> anyhow::Result<()> {
-    let stop = app.stop.clone();
+pub async fn serve(port: Arc<NodePort>, listener: TcpListener) -> anyhow::Result<()> {
+    let stop = port.stop.clone();
     // Sessions end with a word, so their connections are not cut with the manager.
     let incoming = accept(
         listener,
-        app.trust.nodes().clone(),
+        port.trust.nodes().clone(),
         "the nodes' port",
         CancellationToken::new(),
     );
     let service =
-        NodeServiceServer::new(Service { app }).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        NodeServiceServer::new(Service { port }).max_decoding_message_size(MAX_MESSAGE_BYTES);
     Server::builder()
         .http2_keepalive_interval(Some(STILL_THERE_EVERY))
         .http2_keepalive_timeout(Some(STILL_THERE_EVERY))
@@ -75,25 +86,30 @@ pub async fn serve(app: App, listener: TcpListener) -> anyhow::Result<()> {
 }
 
 /// A sign of life. Nodes of the first release ask for the level.
-fn heartbeat(app: &App) -> wire::Heartbeat {
+fn heartbeat(port: &NodePort) -> wire::Heartbeat {
     wire::Heartbeat {
         ready: true,
         sent_ms: 0,
-        feature_level: app.group.stale().state.meta().feature_level,
+        feature_level: port.group.stale().state.meta().feature_level,
     }
 }
 
-/// As [`http::find`], in the words of this port.
+/// Looks in this manager's state, then in the group's newest: another manager may have made the thing a moment ago.
 async fn find<T>(
-    app: &App,
+    port: &NodePort,
+    within: Duration,
     look: impl Fn(&ClusterState) -> Option<T>,
 ) -> Result<Option<T>, Status> {
-    let found = http::find(app, Instant::now() + FIND_WITHIN, look).await;
-    found.map_err(|failure| Status::unavailable(failure.0.detail))
+    if let Some(found) = port.group.look(&look) {
+        return Ok(Some(found));
+    }
+    let newest = port.group.linearizable(Instant::now() + within).await;
+    let newest = newest.map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(look(&newest.state))
 }
 
 struct Service {
-    app: App,
+    port: Arc<NodePort>,
 }
 
 type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -108,7 +124,7 @@ impl NodeService for Service {
         request: Request<wire::EnrollRequest>,
     ) -> Result<Response<wire::EnrollResponse>, Status> {
         let peer = request.remote_addr().map(|peer| peer.ip());
-        enroll::enroll(&self.app, peer, request.into_inner())
+        enroll::enroll(&self.port, peer, request.into_inner())
             .await
             .map(Response::new)
     }
@@ -118,7 +134,7 @@ impl NodeService for Service {
         request: Request<wire::EnrollManagerRequest>,
     ) -> Result<Response<wire::EnrollManagerResponse>, Status> {
         let peer = request.remote_addr().map(|peer| peer.ip());
-        enroll::enroll_manager(&self.app, peer, request.into_inner())
+        enroll::enroll_manager(&self.port, peer, request.into_inner())
             .await
             .map(Response::new)
     }
@@ -127,7 +143,7 @@ impl NodeService for Service {
         &self,
         request: Request<Streaming<wire::NodeMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let certified = match certified::certified(&self.app, &request) {
+        let certified = match certified::certified(&self.port, &request) {
             Ok(certified) => certified,
             Err(Unfit::Status(status)) => return Err(status),
             Err(Unfit::Refused(refused)) => {
@@ -138,7 +154,7 @@ impl NodeService for Service {
             }
         };
         let messages = request.into_inner();
-        let stream = session::run(self.app.clone(), certified, messages);
+        let stream = session::run(self.port.clone(), certified, messages);
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -146,8 +162,8 @@ impl NodeService for Service {
         &self,
         request: Request<wire::RenewRequest>,
     ) -> Result<Response<wire::RenewResponse>, Status> {
-        let certified = certified::certified_once(&self.app, &request)?;
-        certified::renew(&self.app, &certified, request.get_ref())
+        let certified = certified::certified_once(&self.port, &request)?;
+        certified::renew(&self.port, &certified, request.get_ref())
             .await
             .map(Response::new)
     }
@@ -156,20 +172,20 @@ impl NodeService for Service {
         &self,
         request: Request<wire::DownloadRequest>,
     ) -> Result<Response<Self::DownloadStream>, Status> {
-        let node_id = certified::certified(&self.app, &request)?.node_id;
+        let node_id = certified::certified(&self.port, &request)?.node_id;
         let digest = krakend_proto::digest_from("digest", &request.get_ref().digest)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if let Some(chunks) = candidates::download(&self.app, node_id, &digest) {
+        if let Some(chunks) = candidates::download(&self.port, node_id, &digest) {
             let chunks = futures::stream::iter(chunks.into_iter().map(Ok));
             return Ok(Response::new(Box::pin(chunks)));
         }
-        let fleet = find(&self.app, |state| {
+        let fleet = find(&self.port, FIND_WITHIN, |state| {
             state.node(node_id).map(|node| node.fleet.clone())
         });
         let fleet = fleet.await?;
         let fleet =
             fleet.ok_or_else(|| Status::permission_denied("this node is not registered"))?;
-        let version = find(&self.app, |state| {
+        let version = find(&self.port, FIND_WITHIN, |state| {
             state.version_by_digest(&fleet, &digest).cloned()
         });
         let version = version

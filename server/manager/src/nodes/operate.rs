@@ -5,12 +5,12 @@ use krakend_proto::{digest_from, node as wire};
 use krakend_raft::ProposeError;
 use tonic::Status;
 
-use super::session::short;
-use crate::{app::App, control::propose};
+use super::{NodePort, session::short};
+use crate::propose::propose;
 
 /// Whether the node shall take traffic; before anybody said something it shall.
-pub fn drain(app: &App, node_id: NodeId) -> wire::Drain {
-    let state = app.group.stale().state;
+pub fn drain(port: &NodePort, node_id: NodeId) -> wire::Drain {
+    let state = port.group.stale().state;
     let order = state.drain_order(node_id);
     wire::Drain {
         epoch: state.meta().epoch,
@@ -20,21 +20,25 @@ pub fn drain(app: &App, node_id: NodeId) -> wire::Drain {
 }
 
 /// What is not new costs no entry.
-pub async fn keyring_held(app: &App, node_id: NodeId, revision: u64) -> Result<(), Status> {
-    if app.group.stale().state.keyring_held(node_id) == revision {
+pub async fn keyring_held(port: &NodePort, node_id: NodeId, revision: u64) -> Result<(), Status> {
+    if port.group.stale().state.keyring_held(node_id) == revision {
         return Ok(());
     }
     let command = Command::AcknowledgeKeyring { node_id, revision };
-    match propose(app, command).await {
+    match propose(&port.group, command).await {
         Ok(_) | Err(ProposeError::Rejected { .. }) => Ok(()),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }
 }
 
 /// What is known already costs no entry.
-pub async fn file_state(app: &App, node_id: NodeId, said: &wire::FileState) -> Result<(), Status> {
+pub async fn file_state(
+    port: &NodePort,
+    node_id: NodeId,
+    said: &wire::FileState,
+) -> Result<(), Status> {
     let drift = drift(said)?;
-    let state = app.group.stale().state;
+    let state = port.group.stale().state;
     let same = match (state.drift(node_id), &drift) {
         (None, None) => true,
         (Some(known), Some(said)) => known.is_same(said),
@@ -43,7 +47,7 @@ pub async fn file_state(app: &App, node_id: NodeId, said: &wire::FileState) -> R
     if same {
         return Ok(());
     }
-    match propose(app, Command::ReportDrift { node_id, drift }).await {
+    match propose(&port.group, Command::ReportDrift { node_id, drift }).await {
         Ok(_) | Err(ProposeError::Rejected { .. }) => Ok(()),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }

@@ -6,18 +6,15 @@ use krakend_domain::{
     Applied, ClusterState, Command, FleetName, GatewayKind, Millis, NodeId, NodeRecord,
     NodeRegistration, NodeState, Rejected,
 };
-use krakend_proto::{
-    node::{self as wire, manager_message::Message as Out},
-    uuid_from,
-};
+use krakend_proto::{node as wire, node::manager_message::Message as Out, uuid_from};
 use krakend_raft::ProposeError;
 use tonic::Status;
 
 use super::{
-    moves,
+    NodePort, moves,
     session::{redirect, short},
 };
-use crate::{app::App, clock};
+use crate::clock;
 
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 
@@ -42,8 +39,8 @@ pub fn registered(state: &ClusterState, node_id: NodeId) -> Option<&NodeRecord> 
     matches!(node.state, NodeState::Active | NodeState::Unreachable).then_some(node)
 }
 
-pub fn expect_registered(app: &App, node_id: NodeId) -> Result<(), Status> {
-    match registered(&app.group.stale().state, node_id) {
+pub fn expect_registered(port: &NodePort, node_id: NodeId) -> Result<(), Status> {
+    match registered(&port.group.stale().state, node_id) {
         Some(_) => Ok(()),
         None => Err(Status::aborted(
             "the group has taken this node out: it has to register again",
@@ -55,13 +52,13 @@ pub fn expect_registered(app: &App, node_id: NodeId) -> Result<(), Status> {
 /// still finds the question of a node that has long gone on, registered with the next leader and said goodbye: handed on, it would
 /// bring that node back. What a leader of an old term writes is never committed after what a later one has committed.
 pub async fn register(
-    app: &App,
+    port: &NodePort,
     term: u64,
     (node_id, fleet): (NodeId, FleetName),
     hello: &wire::Hello,
 ) -> Result<Admission, Status> {
-    let registration = registration(app, node_id, fleet, hello)?;
-    let state = app.group.stale().state;
+    let registration = registration(port, node_id, fleet, hello)?;
+    let state = port.group.stale().state;
     let now_ms = clock::decide_ms(&state);
     // What `apply` would refuse for certain is not written to the log: refused nodes ask every few seconds.
     if !state.has_seat_for(node_id, now_ms) {
@@ -69,13 +66,13 @@ pub async fn register(
             max_nodes: state.license_status(now_ms).limits.max_nodes,
             seats_used: state.seats_used(now_ms),
         };
-        return Ok(refused(app, node_id, &registration.name, &rejected));
+        return Ok(refused(port, node_id, &registration.name, &rejected));
     }
     let name = registration.name.clone();
     moves::log(&state, &registration);
     let command = Command::RegisterNode(registration);
     let until = Instant::now() + COMMIT_WITHIN;
-    match app.group.propose_as_leader(term, command, until).await {
+    match port.group.propose_as_leader(term, command, until).await {
         Ok(proposed) => {
             let Applied::Registered {
                 fresh,
@@ -90,15 +87,17 @@ pub async fn register(
             }
             Ok(Admission::Admitted { epoch, until_ms })
         }
-        Err(ProposeError::Rejected { rejected, .. }) => Ok(refused(app, node_id, &name, &rejected)),
-        Err(ProposeError::NoLeader) => Ok(Admission::Ended(redirect(app))),
+        Err(ProposeError::Rejected { rejected, .. }) => {
+            Ok(refused(port, node_id, &name, &rejected))
+        }
+        Err(ProposeError::NoLeader) => Ok(Admission::Ended(redirect(port))),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }
 }
 
-fn refused(app: &App, node_id: NodeId, name: &str, rejected: &Rejected) -> Admission {
+fn refused(port: &NodePort, node_id: NodeId, name: &str, rejected: &Rejected) -> Admission {
     let seat = matches!(rejected, Rejected::NoSeat { .. });
-    if !seat || app.sessions.refuse(node_id, name) {
+    if !seat || port.sessions.refuse(node_id, name) {
         tracing::warn!("{rejected}");
     }
     if seat {
@@ -120,14 +119,14 @@ fn refusal_code(rejected: &Rejected) -> &'static str {
 }
 
 fn registration(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     certified: FleetName,
     hello: &wire::Hello,
 ) -> Result<NodeRegistration, Status> {
     let store_id = uuid_from("store_id", &hello.store_id)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let state = app.group.stale().state;
+    let state = port.group.stale().state;
     // What the state says goes before what the certificate once said.
     let fleet = state.node(node_id).map(|node| node.fleet.clone());
     Ok(NodeRegistration {
@@ -143,6 +142,6 @@ fn registration(
         },
         gateway_version: short(&hello.gateway_version, 100),
         version: short(&hello.version, 100),
-        lease_until_ms: clock::decide_ms(&state) + app.settings.lease_ms,
+        lease_until_ms: clock::decide_ms(&state) + port.settings.lease_ms,
     })
 }

@@ -2,18 +2,19 @@
 
 use std::{
     net::SocketAddr,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures::Stream;
 use krakend_domain::{Command, Digest, NodeCertificate, NodeId, Topic};
-use krakend_gateway::secrets::without_secrets;
 use krakend_proto::{
-    digest_from,
-    node::{self as wire, manager_message::Message as Out, node_message::Message as In},
+    digest_from, node as wire,
+    node::{manager_message::Message as Out, node_message::Message as In},
     uuid_from,
 };
 use krakend_raft::ProposeError;
+use krakend_redact::without_secrets;
 use sha2::Digest as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -21,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::{
+    NodePort,
     certified::{Certified, is_due, record as record_certificate, trust},
     enroll::{gossip_keys, managers},
     goodbye,
@@ -33,7 +35,7 @@ use super::{
     turns,
     waiting::{self, Kept},
 };
-use crate::{app::App, control::propose};
+use crate::propose::propose;
 
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 const HELLO_WITHIN: Duration = Duration::from_secs(5);
@@ -52,14 +54,14 @@ pub(super) type Outgoing = mpsc::Sender<Result<wire::ManagerMessage, Status>>;
 
 /// The manager's side of a session, as the stream of what it says. It ends when the node hangs up.
 pub fn run(
-    app: App,
+    port: Arc<NodePort>,
     certified: Certified,
     messages: Streaming<wire::NodeMessage>,
 ) -> impl Stream<Item = Result<wire::ManagerMessage, Status>> {
     let (out, answers) = mpsc::channel(OUTGOING);
     tokio::spawn(async move {
         let node_id = certified.node_id;
-        if let Err(status) = drive(&app, certified, messages, &out).await {
+        if let Err(status) = drive(&port, certified, messages, &out).await {
             tracing::debug!("the session of {} ended: {status}", node_id.krakend());
             let _ = out.send(Err(status)).await;
         }
@@ -74,73 +76,78 @@ pub(super) async fn say(out: &Outgoing, text: Out) -> Result<(), Status> {
 }
 
 async fn drive(
-    app: &App,
+    port: &NodePort,
     certified: Certified,
     mut messages: Streaming<wire::NodeMessage>,
     out: &Outgoing,
 ) -> Result<(), Status> {
-    let leadership = *app.group.leadership().borrow();
+    let leadership = *port.group.leadership().borrow();
     if !leadership.is_me {
-        return say(out, redirect(app)).await;
+        return say(out, redirect(port)).await;
     }
     let (node_id, fleet) = (certified.node_id, certified.fleet);
     let hello = first_message(&mut messages).await?;
-    let kept = waiting::for_seat(app, node_id, &mut messages, out).await;
+    let kept = waiting::for_seat(port, node_id, &mut messages, out).await;
     if kept.is_err() {
-        app.sessions.hung_up(node_id);
+        port.sessions.hung_up(node_id);
     }
     if let Kept::AskAnew = kept? {
-        return say(out, waiting::ask_anew(app)).await;
+        return say(out, waiting::ask_anew(port)).await;
     }
     if let Ok(run) = uuid_from("run_id", &hello.run_id) {
-        turns::wait(app, node_id, run, &mut messages, out).await?;
+        turns::wait(port, node_id, run, &mut messages, out).await?;
     }
     let admission = match hello.said_goodbye {
-        true => goodbye::unanswered(app, node_id).await?,
-        false => register(app, leadership.term, (node_id, fleet), &hello).await?,
+        true => goodbye::unanswered(port, node_id).await?,
+        false => register(port, leadership.term, (node_id, fleet), &hello).await?,
     };
     let (epoch, until_ms) = match admission {
         Admission::Admitted { epoch, until_ms } => (epoch, until_ms),
         Admission::Ended(word) => return say(out, word).await,
     };
-    crate::epoch::compare(app, node_id, hello.applied.as_ref());
-    watch_for_twins(app, node_id, &hello, certified.peer);
+    crate::epoch::compare(
+        &port.group,
+        &port.newest_obeyed,
+        node_id,
+        hello.applied.as_ref(),
+    );
+    watch_for_twins(port, node_id, &hello, certified.peer);
     let cancel = CancellationToken::new();
-    let (guard, questions) = app.sessions.begin(node_id, hello.ready, cancel.clone());
+    let (guard, questions) = port.sessions.begin(node_id, hello.ready, cancel.clone());
     guard.said(hello.sent_ms);
     if hello.checks_documents {
         guard.checks_documents();
     }
     let welcome = wire::Welcome {
-        manager_id: app.group.identity().manager_id.to_string(),
+        manager_id: port.group.identity().manager_id.to_string(),
         term: leadership.term,
         epoch,
-        managers: managers(app),
+        managers: managers(port),
     };
     say(out, Out::Welcome(welcome)).await?;
-    record_certificate(app, node_id, certified.certificate).await?;
-    super::certified::metrics_address(app, node_id, &hello.metrics_address).await;
+    record_certificate(port, node_id, certified.certificate).await?;
+    super::certified::metrics_address(port, node_id, &hello.metrics_address).await;
     if let Some(applied) = hello.applied {
-        acknowledge(app, node_id, applied).await?;
+        acknowledge(port, node_id, applied).await?;
     }
     let node = (node_id, certified.certificate);
     let leases = Leases::new(node_id, until_ms);
-    let talk = talk(app, node, messages, out, (&guard, questions, leases));
+    let talk = talk(port, node, messages, out, (&guard, questions, leases));
     tokio::select! {
         over = talk => over,
         () = cancel.cancelled() => Err(Status::aborted("the node opened a newer session")),
-        () = app.stop.cancelled() => Err(Status::unavailable("this manager is stopping")),
+        () = port.stop.cancelled() => Err(Status::unavailable("this manager is stopping")),
     }
 }
 
 /// A cloned machine has the same id, store and certificate; its process is another.
-fn watch_for_twins(app: &App, node: NodeId, hello: &wire::Hello, peer: Option<SocketAddr>) {
+fn watch_for_twins(port: &NodePort, node: NodeId, hello: &wire::Hello, peer: Option<SocketAddr>) {
     let Ok(run) = uuid_from("run_id", &hello.run_id) else {
         return;
     };
     let gateway = short(&hello.gateway_address, 255);
-    if app.sessions.note_run(node, run, &Place { gateway, peer })
-        && let Some(twins) = app.sessions.twins_of(node)
+    if port.sessions.note_run(node, run, &Place { gateway, peer })
+        && let Some(twins) = port.sessions.twins_of(node)
     {
         let (node, [newest, other]) = (node.krakend(), twins.addresses);
         tracing::warn!(
@@ -151,7 +158,7 @@ fn watch_for_twins(app: &App, node: NodeId, hello: &wire::Hello, peer: Option<So
 
 /// Everything after the welcome: orders as they come to stand, answers to what the node says.
 async fn talk(
-    app: &App,
+    port: &NodePort,
     (node_id, mut certificate): (NodeId, NodeCertificate),
     mut messages: Streaming<wire::NodeMessage>,
     out: &Outgoing,
@@ -159,49 +166,49 @@ async fn talk(
 ) -> Result<(), Status> {
     // With thousands of nodes not every entry may wake every session. What else an order depends on, its fleet above
     // all, is looked at with the next heartbeat.
-    let mut fleets = app.http.watch.receiver(Topic::Fleets);
-    let mut versions = app.http.watch.receiver(Topic::Versions);
-    let mut license = app.http.watch.receiver(Topic::License);
-    let mut drains = app.http.watch.drains();
-    let mut leader = app.group.leadership();
+    let mut fleets = port.watch.receiver(Topic::Fleets);
+    let mut versions = port.watch.receiver(Topic::Versions);
+    let mut license = port.watch.receiver(Topic::License);
+    let mut drains = port.watch.drains();
+    let mut leader = port.group.leadership();
     let mut heartbeat = tokio::time::interval(HEARTBEAT);
     let mut sent = None;
-    let mut ring = app.trust.changes();
+    let mut ring = port.trust.changes();
     let mut told: Option<Instant> = None;
     let mut keys_told = 0;
     let mut drain_told = None;
     let mut statistics = Statistics::new(node_id);
     loop {
         if !leader.borrow_and_update().is_me {
-            return say(out, redirect(app)).await;
+            return say(out, redirect(port)).await;
         }
         let changed = ring.has_changed().unwrap_or(false);
-        let repeat = told.is_some_and(|at| at.elapsed() > repeat_after(app));
-        if told.is_none() || changed || (repeat && is_due(app, &certificate)) {
+        let repeat = told.is_some_and(|at| at.elapsed() > repeat_after(port));
+        if told.is_none() || changed || (repeat && is_due(port, &certificate)) {
             ring.mark_unchanged();
             told = Some(Instant::now());
-            say(out, Out::Trust(trust(app, &certificate))).await?;
+            say(out, Out::Trust(trust(port, &certificate))).await?;
             keys_told = u64::MAX;
             leases.key_changed();
         }
         // After the keys that it is verified with.
-        if let Some(lease) = leases.next(app, guard.last_said()).await? {
+        if let Some(lease) = leases.next(port, guard.last_said()).await? {
             say(out, Out::Lease(lease)).await?;
         }
-        if keys_told != app.group.stale().state.keyring().revision {
-            let keys = gossip_keys(app);
+        if keys_told != port.group.stale().state.keyring().revision {
+            let keys = gossip_keys(port);
             keys_told = keys.revision;
             say(out, Out::GossipKeys(keys)).await?;
         }
-        let drain = operate::drain(app, node_id);
+        let drain = operate::drain(port, node_id);
         if drain_told != Some(drain) {
             drain_told = Some(drain);
             say(out, Out::Drain(drain)).await?;
         }
-        let order = standing_order(app, node_id);
+        let order = standing_order(port, node_id);
         if order != sent {
             sent = order;
-            if let Some(order) = desired(app, node_id) {
+            if let Some(order) = desired(port, node_id) {
                 say(out, Out::Desired(order)).await?;
             }
         }
@@ -214,10 +221,10 @@ async fn talk(
             _ = ring.changed() => ring.mark_changed(),
             question = questions.next() => say(out, Out::Question(question)).await?,
             _ = heartbeat.tick() => {
-                expect_registered(app, node_id)?;
-                let beat = super::heartbeat(app);
+                expect_registered(port, node_id)?;
+                let beat = super::heartbeat(port);
                 say(out, Out::Heartbeat(beat)).await?;
-                if let Some(taken) = statistics.try_again(app).await? {
+                if let Some(taken) = statistics.try_again(port).await? {
                     say(out, taken).await?;
                 }
             }
@@ -225,9 +232,9 @@ async fn talk(
                 let Some(incoming) = incoming? else { return Ok(()) };
                 let Some(incoming) = incoming.message else { continue };
                 if let In::CertificateKept(kept) = &incoming {
-                    if let Some(newer) = super::certified::kept(app, node_id, &kept.certificate_pem) {
+                    if let Some(newer) = super::certified::kept(port, node_id, &kept.certificate_pem) {
                         certificate = newer;
-                        record_certificate(app, node_id, newer).await?;
+                        record_certificate(port, node_id, newer).await?;
                     }
                     continue;
                 }
@@ -238,36 +245,38 @@ async fn talk(
                 }
                 if let In::Statistics(batch) = incoming {
                     guard.heard(None);
-                    if let Some(taken) = statistics.take(app, batch).await? {
+                    if let Some(taken) = statistics.take(port, batch).await? {
                         say(out, taken).await?;
                     }
                     continue;
                 }
                 if let In::Goodbye(said) = incoming {
-                    goodbye::leave(app, node_id, leases.until_ms(), said.for_good).await?;
+                    goodbye::leave(port, node_id, leases.until_ms(), said.for_good).await?;
                     return say(out, Out::Farewell(wire::Farewell {})).await;
                 }
-                handle(app, node_id, guard, incoming).await?;
+                handle(port, node_id, guard, incoming).await?;
             }
         }
     }
 }
 
 /// A node that has not fetched a certificate which is due is told again.
-fn repeat_after(app: &App) -> Duration {
-    Duration::from_millis(app.trust.life.life_ms / 12).min(Duration::from_secs(600))
+fn repeat_after(port: &NodePort) -> Duration {
+    Duration::from_millis(port.trust.life.life_ms / 12).min(Duration::from_secs(600))
 }
 
-pub(super) fn redirect(app: &App) -> Out {
-    let leader = app.group.leadership().borrow().leader;
-    let members = app.group.status().members;
+pub(super) fn redirect(port: &NodePort) -> Out {
+    let leader = port.group.leadership().borrow().leader;
+    let members = port.group.status().members;
     let leader = members
         .into_iter()
-        .find(|member| Some(member.id) == leader && leader != Some(app.group.identity().manager_id))
+        .find(|member| {
+            Some(member.id) == leader && leader != Some(port.group.identity().manager_id)
+        })
         .map(|member| member.node.node_address);
     Out::Redirect(wire::Redirect {
         leader: leader.unwrap_or_default(),
-        managers: managers(app),
+        managers: managers(port),
     })
 }
 
@@ -289,14 +298,14 @@ pub(super) fn short(text: &str, limit: usize) -> String {
 }
 
 /// Epoch and generation of the order that stands for the node.
-fn standing_order(app: &App, node_id: NodeId) -> Option<(u64, u64)> {
-    let state = app.group.stale().state;
+fn standing_order(port: &NodePort, node_id: NodeId) -> Option<(u64, u64)> {
+    let state = port.group.stale().state;
     let fleet = state.fleet(&state.node(node_id)?.fleet)?;
     Some((state.meta().epoch, fleet.generation))
 }
 
-fn desired(app: &App, node_id: NodeId) -> Option<wire::Desired> {
-    let state = app.group.stale().state;
+fn desired(port: &NodePort, node_id: NodeId) -> Option<wire::Desired> {
+    let state = port.group.stale().state;
     let node = state.node(node_id)?;
     let fleet = state.fleet(&node.fleet)?;
     let mut order = wire::Desired {
@@ -315,7 +324,7 @@ fn desired(app: &App, node_id: NodeId) -> Option<wire::Desired> {
 }
 
 async fn handle(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     guard: &SessionGuard<'_>,
     incoming: In,
@@ -328,15 +337,15 @@ async fn handle(
         }
         In::Acknowledgement(acknowledgement) => {
             guard.heard(None);
-            acknowledge(app, node_id, acknowledgement).await
+            acknowledge(port, node_id, acknowledgement).await
         }
         In::FileState(file) => {
             guard.heard(None);
-            operate::file_state(app, node_id, &file).await
+            operate::file_state(port, node_id, &file).await
         }
         In::KeyringHeld(held) => {
             guard.heard(None);
-            operate::keyring_held(app, node_id, held.revision).await
+            operate::keyring_held(port, node_id, held.revision).await
         }
         // The others are handled before.
         _ => Err(Status::invalid_argument("a session has one Hello")),
@@ -344,7 +353,7 @@ async fn handle(
 }
 
 async fn acknowledge(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     said: wire::Acknowledgement,
 ) -> Result<(), Status> {
@@ -371,7 +380,7 @@ async fn acknowledge(
             text.chars().take(MAX_TEXT).collect()
         }),
     };
-    match propose(app, command).await {
+    match propose(&port.group, command).await {
         Ok(_) => Ok(()),
         // An older order's acknowledgement tells nothing new.
         Err(ProposeError::Rejected { .. }) => Ok(()),

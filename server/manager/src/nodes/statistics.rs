@@ -2,14 +2,13 @@
 
 use krakend_domain::{Applied, Command, LiveSample, NodeId, SampleStream};
 use krakend_proto::{
-    decode_sample,
-    node::{self as wire, manager_message::Message as Out},
-    uuid_from,
+    decode_sample, node as wire, node::manager_message::Message as Out, uuid_from,
 };
 use krakend_raft::ProposeError;
 use tonic::Status;
 
-use crate::{app::App, control::propose};
+use super::NodePort;
+use crate::propose::propose;
 
 const MAX_SAMPLES: usize = 256;
 
@@ -32,10 +31,10 @@ impl Statistics {
     /// The acknowledgement; `None` while the group takes no statistics.
     pub(super) async fn take(
         &mut self,
-        app: &App,
+        port: &NodePort,
         batch: wire::StatisticsBatch,
     ) -> Result<Option<Out>, Status> {
-        match record(app, self.node_id, &batch).await? {
+        match record(port, self.node_id, &batch).await? {
             None => {
                 self.held = Some(batch);
                 Ok(None)
@@ -50,9 +49,9 @@ impl Statistics {
     }
 
     /// The same for what was not taken before.
-    pub(super) async fn try_again(&mut self, app: &App) -> Result<Option<Out>, Status> {
+    pub(super) async fn try_again(&mut self, port: &NodePort) -> Result<Option<Out>, Status> {
         match self.held.take() {
-            Some(batch) => self.take(app, batch).await,
+            Some(batch) => self.take(port, batch).await,
             None => Ok(None),
         }
     }
@@ -60,7 +59,7 @@ impl Statistics {
 
 /// The last sequence that is in the state; `None` where the group is read-only.
 async fn record(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     batch: &wire::StatisticsBatch,
 ) -> Result<Option<u64>, Status> {
@@ -68,7 +67,7 @@ async fn record(
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     // Before they are read: after an outage all nodes have a batch at once, and read it takes ten times as much.
     let bytes = batch.samples.iter().map(|sample| sample.len()).sum();
-    let _turn = app.sessions.statistics.turn(bytes).await;
+    let _turn = port.sessions.statistics.turn(bytes).await;
     let mut samples = Vec::new();
     for bytes in batch.samples.iter().take(MAX_SAMPLES) {
         let sample =
@@ -82,10 +81,10 @@ async fn record(
         stream,
         samples,
     };
-    match propose(app, command).await {
+    match propose(&port.group, command).await {
         Ok(proposed) => {
-            if let Some(node) = app.group.stale().state.node(node_id) {
-                let last_minutes = &app.sessions.last_minutes;
+            if let Some(node) = port.group.stale().state.node(node_id) {
+                let last_minutes = &port.sessions.last_minutes;
                 last_minutes.add(&node.fleet, (node_id, stream), &live);
             }
             Ok(Some(match proposed.applied {

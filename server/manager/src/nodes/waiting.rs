@@ -8,14 +8,15 @@ use std::{
 };
 
 use krakend_domain::{NodeId, Topic};
-use krakend_proto::node::{self as wire, manager_message::Message as Out};
+use krakend_proto::{node as wire, node::manager_message::Message as Out};
 use tonic::{Status, Streaming};
 
 use super::{
+    NodePort,
     enroll::managers,
     session::{HEARTBEAT, Outgoing, say},
 };
-use crate::{app::App, clock};
+use crate::clock;
 
 /// Then the question is answered with a refusal, which the node asks again.
 const KEEP: Duration = Duration::from_secs(60);
@@ -98,32 +99,32 @@ pub enum Kept {
 
 /// Keeps the question of a node that was refused a seat lately, while there is none and this manager leads.
 pub async fn for_seat(
-    app: &App,
+    port: &NodePort,
     node_id: NodeId,
     messages: &mut Streaming<wire::NodeMessage>,
     out: &Outgoing,
 ) -> Result<Kept, Status> {
-    let Some(order) = app.sessions.waits(node_id) else {
+    let Some(order) = port.sessions.waits(node_id) else {
         return Ok(Kept::Answer);
     };
-    if has_seat(app, node_id) || free_seats(app) > 0 {
+    if has_seat(port, node_id) || free_seats(port) > 0 {
         return Ok(Kept::Answer);
     }
-    let Some(place) = app.sessions.queue.enter(order) else {
+    let Some(place) = port.sessions.queue.enter(order) else {
         return Ok(Kept::Answer);
     };
-    let mut nodes = app.http.watch.receiver(Topic::Nodes);
-    let mut license = app.http.watch.receiver(Topic::License);
-    let mut leader = app.group.leadership();
+    let mut nodes = port.watch.receiver(Topic::Nodes);
+    let mut license = port.watch.receiver(Topic::License);
+    let mut leader = port.group.leadership();
     // At least as often as a silent manager is given up. A seat that is held for a time gets free without a change.
     let mut beat = tokio::time::interval(HEARTBEAT);
     let over = tokio::time::sleep(KEEP);
     tokio::pin!(over);
     loop {
-        if !leader.borrow_and_update().is_me || has_seat(app, node_id) {
+        if !leader.borrow_and_update().is_me || has_seat(port, node_id) {
             return Ok(Kept::AskAnew);
         }
-        if place.is_turn(free_seats(app), Instant::now()) {
+        if place.is_turn(free_seats(port), Instant::now()) {
             return Ok(Kept::AskAnew);
         }
         tokio::select! {
@@ -131,12 +132,12 @@ pub async fn for_seat(
             _ = nodes.changed() => {}
             _ = license.changed() => {}
             _ = beat.tick() => {
-                app.sessions.waits(node_id);
-                let beat = super::heartbeat(app);
+                port.sessions.waits(node_id);
+                let beat = super::heartbeat(port);
                 say(out, Out::Heartbeat(beat)).await?;
             }
             () = &mut over => return Ok(Kept::Answer),
-            () = app.stop.cancelled() => return Err(Status::unavailable("this manager is stopping")),
+            () = port.stop.cancelled() => return Err(Status::unavailable("this manager is stopping")),
             message = messages.message() => {
                 if message?.is_none() {
                     return Err(Status::cancelled("the node hung up"));
@@ -147,26 +148,26 @@ pub async fn for_seat(
 }
 
 /// Sends the node to the leader, which may be this manager.
-pub fn ask_anew(app: &App) -> Out {
-    let leader = app.group.leadership().borrow().leader;
-    let mut members = app.group.status().members.into_iter();
+pub fn ask_anew(port: &NodePort) -> Out {
+    let leader = port.group.leadership().borrow().leader;
+    let mut members = port.group.status().members.into_iter();
     let leader = members.find(|member| Some(member.id) == leader);
     Out::Redirect(wire::Redirect {
         leader: leader.map_or_else(String::new, |member| member.node.node_address),
-        managers: managers(app),
+        managers: managers(port),
     })
 }
 
-fn has_seat(app: &App, node_id: NodeId) -> bool {
-    let state = app.group.stale().state;
+fn has_seat(port: &NodePort, node_id: NodeId) -> bool {
+    let state = port.group.stale().state;
     let held = state.decision_time(clock::decide_ms(&state));
     state
         .node(node_id)
         .is_some_and(|node| node.seat.is_taken(held))
 }
 
-fn free_seats(app: &App) -> u32 {
-    let state = app.group.stale().state;
+fn free_seats(port: &NodePort) -> u32 {
+    let state = port.group.stale().state;
     let now_ms = clock::decide_ms(&state);
     let max_nodes = state.license_status(now_ms).limits.max_nodes;
     max_nodes.saturating_sub(state.seats_used(now_ms))

@@ -1,7 +1,8 @@
 use std::path::PathBuf;
 
+use krakend_settings::parse_duration;
+
 use super::{Partial, SettingsError};
-use crate::duration::parse_duration;
 
 /// Backups that may be kept at most.
 const MAX_BACKUPS: usize = 10_000;

@@ -1,8 +1,8 @@
-use std::path::PathBuf;
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
+
+use krakend_settings::parse_duration;
 
 use super::{Partial, SettingsError};
-use crate::duration::parse_duration;
 
 /// Where closed minutes of statistics are passed on to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use krakend_raft::SnapshotSettings;
+use krakend_settings::parse_duration;
 
 use super::{Partial, SettingsError};
-use crate::duration::parse_duration;
 
 /// 4 KiB to 64 GiB: each snapshot writes the whole state, and all that is logged in between lies on the disk.
 const THRESHOLD_BYTES: RangeInclusive<u64> = 4_096..=68_719_476_736;

@@ -8,16 +8,18 @@ use std::{
 
 use anyhow::Context;
 use krakend_domain::{CertificateLife, SecretId, SecretRecord};
+use krakend_gossip::Gossip;
 use krakend_proto::tls::{Callers, LiveTls, TlsMaterial, TrustedTime};
 use krakend_raft::GroupHandle;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
 };
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{GroupSecret, Ring, gossip_ring};
-use crate::{app::App, clock};
+use crate::clock;
 
 /// How often the state's word on the secret is looked at.
 const STEP: Duration = Duration::from_millis(200);
@@ -263,31 +265,36 @@ fn material(ring: &Ring, id: Uuid, not_after_ms: u64) -> anyhow::Result<TlsMater
 }
 
 /// Keeps everything up to date until the manager stops.
-pub async fn keep(app: App) -> anyhow::Result<()> {
+pub async fn keep(
+    trust: Arc<Trust>,
+    group: GroupHandle,
+    gossip: Gossip,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
     let mut reread = signal(SignalKind::hangup())?;
-    let mut changes = app.trust.changes();
+    let mut changes = trust.changes();
     let mut next_read = Instant::now() + READ_EVERY;
     let mut lacked = None;
     let mut ring_revision = 0;
     loop {
         tokio::select! {
-            () = app.stop.cancelled() => return Ok(()),
+            () = stop.cancelled() => return Ok(()),
             () = tokio::time::sleep(STEP) => {}
             _ = reread.recv() => next_read = Instant::now(),
         }
         if Instant::now() >= next_read {
             next_read = Instant::now() + READ_EVERY;
-            app.trust.reread(&app.group);
+            trust.reread(&group);
         }
-        app.trust.step(&app.group);
-        let state = app.group.stale().state;
+        trust.step(&group);
+        let state = group.stale().state;
         let revision = state.keyring().revision;
         if changes.has_changed().unwrap_or(false) || revision != ring_revision {
             ring_revision = revision;
             let ring = changes.borrow_and_update().clone();
-            app.gossip.set_keys(gossip_ring(&ring, state.keyring())?);
+            gossip.set_keys(gossip_ring(&ring, state.keyring())?);
         }
-        let lacks = app.trust.lacks(&app.group);
+        let lacks = trust.lacks(&group);
         if lacks != lacked {
             lacked = lacks;
             if let Some(id) = lacks {

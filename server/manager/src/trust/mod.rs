@@ -7,6 +7,7 @@
 //! A rotation may stop anywhere: in each of its steps one secret in common is enough ([`Ring::certifier`]).
 
 mod authority;
+mod ended;
 mod gossip;
 mod join_token;
 mod keep;
@@ -16,6 +17,7 @@ mod secret;
 mod web;
 
 pub use authority::{Authority, CertifiedRole, not_after_ms, role_of};
+pub use ended::Ended;
 pub use gossip::{gossip_keys, gossip_ring};
 pub use join_token::JoinToken;
 pub use keep::{Trust, keep, missing_text, names};

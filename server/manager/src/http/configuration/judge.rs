@@ -5,12 +5,9 @@ use krakend_domain::{ClusterState, Digest, FleetName, GatewayKind, NodeState};
 use krakend_gateway::{Finding, Report, Severity, Strictness};
 
 use super::{LARGE_BYTES, existing};
-use crate::{
-    app::App,
-    http::{
-        deadline::deadline, document::canonical_digest, findings, problem::Failure,
-        read::linearizable, threads::blocking,
-    },
+use crate::http::{
+    Api, deadline::deadline, document::canonical_digest, findings, problem::Failure,
+    read::linearizable, threads::blocking,
 };
 
 /// Whose rules hold in a fleet.
@@ -75,7 +72,7 @@ fn with_doubts(known: &Report, mut strict: Report) -> Report {
 }
 
 async fn checked(
-    (app, fleet): (&App, &FleetName),
+    (api, fleet): (&Api, &FleetName),
     rules: Rules,
     body: &[u8],
 ) -> Result<(Report, Digest), Failure> {
@@ -91,7 +88,7 @@ async fn checked(
         _ => check(body),
     };
     if digest.is_some() && rules == Rules::Krakend {
-        report = findings::with_word(app, fleet, body, report).await?;
+        report = findings::with_word(api, fleet, body, report).await?;
     }
     match digest {
         Some(digest) if !report.has_errors() => Ok((report, digest?)),
@@ -101,14 +98,14 @@ async fn checked(
 
 /// Judges a document. A refusal is given by the group's state: this manager may be behind, or have been away.
 pub async fn judged(
-    app: &App,
+    api: &Api,
     fleet: &FleetName,
     headers: &HeaderMap,
     body: &[u8],
 ) -> Result<(Report, Digest), Failure> {
     let rules = |state: &ClusterState| existing(state, fleet).map(|()| Rules::of(state, fleet));
-    let asked = (app, fleet);
-    let known = app.group.look(rules).ok();
+    let asked = (api, fleet);
+    let known = api.group.look(rules).ok();
     let judged = match known {
         Some(rules) => Some(Box::pin(checked(asked, rules, body)).await),
         None => None,
@@ -116,7 +113,7 @@ pub async fn judged(
     if let Some(Ok(judged)) = judged {
         return Ok(judged);
     }
-    let newest = Box::pin(linearizable(app, deadline(headers)?));
+    let newest = Box::pin(linearizable(api, deadline(headers)?));
     let rules = rules(&newest.await?.state)?;
     match judged {
         // Nothing has changed that would change the answer.

@@ -10,27 +10,26 @@ use krakend_domain::{
 };
 
 use super::{created, published};
-use crate::{
-    app::App,
-    http::{access::Caller, deadline::deadline, problem::Failure, read::linearizable, write},
+use crate::http::{
+    Api, access::Caller, deadline::deadline, problem::Failure, read::linearizable, write,
 };
 
 /// The newest version, if the fleet is to serve this content already. Status and shape are those of a publication: pipelines publish
 /// each commit, and programs that know nothing of this take it for success, which it is.
 pub async fn answer(
-    app: &App,
+    api: &Api,
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
     publication: &Publication,
     warnings: &api::Checked,
 ) -> Result<Option<Response>, Failure> {
-    let view = linearizable(app, deadline(headers)?).await?;
+    let view = linearizable(api, deadline(headers)?).await?;
     let Some(newest) = served(&view.state, publication) else {
         return Ok(None);
     };
     caller.may(&view.state, &Command::Publish(publication.clone()))?;
     let (fleet, warnings) = (&publication.fleet, warnings.clone());
     // It may be the newest because the first attempt of this request published it.
-    if let Some(first) = write::first(app, caller, headers, request).await {
+    if let Some(first) = write::first(api, caller, headers, request).await {
         return published(fleet, &first?, warnings).map(Some);
     }
     let version = (newest.number, newest.digest);

@@ -79,7 +79,7 @@ const NO_WRITES: [&str; 9] = [
 async fn every_operation_that_changes_something_is_audited() {
     let manager = Manager::start().await;
     let document = document();
-    let told = || manager.app.group.stale().state.audit_from(0).count();
+    let told = || manager.api.group.stale().state.audit_from(0).count();
     let (mut done, mut untold) = (Vec::new(), Vec::new());
     for (path, method, operation) in operations(&document) {
         let id = operation["operationId"].as_str().expect("an id");
@@ -88,7 +88,7 @@ async fn every_operation_that_changes_something_is_audited() {
         }
         let fleet = if method == "put" { "shop" } else { "default" };
         let path = path.replace("{fleet}", fleet).replace("{key}", "initial");
-        let path = path.replace("{manager}", &manager.app.settings.name);
+        let path = path.replace("{manager}", &manager.api.settings.name);
         let path = path.replace("{id}", "3f20a44d-3d93-4bc9-829b-b76b22055142");
         let example = &operation["requestBody"]["content"]["application/json"]["example"];
         let body = match example.is_null() {

@@ -4,12 +4,13 @@ use krakend_domain::{
     ClusterState, FleetName, MINUTE_MS, NodeId, Order, QueryError, StatisticsQuery as Asked,
     plan_step,
 };
+use krakend_settings::parse_duration;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, openapi::Object};
 use uuid::Uuid;
 
 use super::super::{configuration, openapi::common, problem::Failure};
-use crate::{clock::parse_rfc3339, duration::parse_duration};
+use crate::clock::parse_rfc3339;
 
 const MAX_TOP: usize = 2_000;
 const MAX_RANGE_S: u64 = 31 * 86_400;

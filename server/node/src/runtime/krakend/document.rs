@@ -2,12 +2,11 @@
 
 use std::collections::HashMap;
 
-use krakend_gateway::secrets::without_secrets;
 use krakend_gateway::{ClientIpRules, as_krakend_reads};
+use krakend_redact::without_secrets;
 use serde_json::{Map, Value};
 
-use super::counters::backend_names;
-use super::door::secure;
+use super::{counters::backend_names, door::secure};
 use crate::runtime::Refusal;
 
 /// Parts of KrakenD that may refuse the node's own health check, or answer it

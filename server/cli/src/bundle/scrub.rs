@@ -1,0 +1,91 @@
+//! Takes secrets out of texts: those that are known, and what the rule for configurations and logs knows.
+
+use krakend_redact::hide_in_text;
+use serde_json::Value;
+
+const GONE: &str = "[removed]";
+/// Shorter ones stand in other words.
+const LEAST_KNOWN: usize = 8;
+
+/// See the module.
+pub struct Scrubber {
+    known: Vec<String>,
+    removed: u64,
+}
+
+impl Scrubber {
+    pub fn new<'a>(known: impl IntoIterator<Item = &'a str>) -> Self {
+        let known = known.into_iter().filter(|it| it.len() >= LEAST_KNOWN);
+        Self {
+            known: known.map(str::to_owned).collect(),
+            removed: 0,
+        }
+    }
+
+    pub fn removed(&self) -> u64 {
+        self.removed
+    }
+
+    /// An answer of a manager. A JSON document stays one: secrets can only be in its texts, because the API gives none away.
+    pub fn scrub_answer(&mut self, text: &str) -> String {
+        match serde_json::from_str(text) {
+            Ok(mut document @ (Value::Object(_) | Value::Array(_))) => {
+                self.scrub_values(&mut document);
+                document.to_string()
+            }
+            _ => self.scrub(text),
+        }
+    }
+
+    fn scrub_values(&mut self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.scrub(text),
+            Value::Array(values) => values.iter_mut().for_each(|it| self.scrub_values(it)),
+            Value::Object(fields) => fields.values_mut().for_each(|it| self.scrub_values(it)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+
+    pub fn scrub(&mut self, text: &str) -> String {
+        let mut text = hide_in_text(text, &mut |_| {
+            self.removed += 1;
+            GONE.to_owned()
+        });
+        for known in &self.known {
+            self.removed += text.matches(known.as_str()).count() as u64;
+            text = text.replace(known.as_str(), GONE);
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_secrets_and_those_that_look_like_one_are_gone_and_counted() {
+        let mut scrubber = Scrubber::new(["known-admin-token", "short"]);
+        let text = "the known-admin-token was here, in short\npassword: hunTer2";
+        let left = "the [removed] was here, in short\npassword: [removed]";
+        assert_eq!(scrubber.scrub(text), left);
+        assert_eq!(scrubber.removed(), 2);
+    }
+
+    #[test]
+    fn a_document_of_the_api_stays_json_and_keeps_what_is_no_secret() {
+        let mut scrubber = Scrubber::new(["known-admin-token"]);
+        let tokens = r#"{"tokens":[{"id":"38f6b103-92f0-46c8-bb48-7b146cea9cdd","name":"bob","role":"viewer"}],"api_tokens":2}"#;
+        let same: Value = serde_json::from_str(&scrubber.scrub_answer(tokens)).expect("JSON");
+        assert_eq!(same, serde_json::from_str::<Value>(tokens).expect("JSON"));
+        assert_eq!(scrubber.removed(), 0);
+        let told =
+            r#"{"message":"admin wrote known-admin-token","why":"http://u:hunTer2@db:80 is down"}"#;
+        let left = scrubber.scrub_answer(told);
+        assert!(
+            !left.contains("known-admin-token") && !left.contains("hunTer2"),
+            "{left}"
+        );
+        assert_eq!(scrubber.removed(), 2);
+    }
+}

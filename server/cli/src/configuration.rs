@@ -1,0 +1,457 @@
+//! `config …`: versions of a fleet's configuration.
+
+mod back;
+mod lost;
+mod publish;
+mod wait;
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::bail;
+use clap::Subcommand;
+use http::Method;
+use krakend_api as api;
+use krakend_log::tell;
+use krakend_redact::placeholders;
+use krakend_settings::parse_duration;
+
+use super::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::{encode, read},
+    hint::hint,
+    members::{STALE, all_fleets},
+    nodes,
+    output::write_to,
+    refused::Refused,
+    tables,
+    watch::Watch,
+};
+use publish::{After, changes, publish, secrets, tell};
+
+#[derive(Subcommand)]
+pub enum Config {
+    /// Publish a KrakenD configuration as the fleet's next version
+    Publish {
+        /// The configuration; `-` reads standard input
+        file: PathBuf,
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// Why, for the list of versions
+        #[arg(short, long, default_value = "", hide_default_value = true)]
+        message: String,
+        /// Version that your edit began with, by number or digest: it is refused when there is a newer one, which it would undo
+        /// [default: the newest]
+        #[arg(long, value_name = "VERSION")]
+        parent: Option<String>,
+        /// Do not ask before endpoints go; without a terminal nothing is ever asked
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        after: After,
+    },
+    /// Publish the configuration that a node has and its fleet has not: its file where somebody changed it by hand, its own before the
+    /// fleet's first version
+    Adopt {
+        /// Name, id, or the first digits of the id
+        node: String,
+        /// Why, for the list of versions [default: names the node]
+        #[arg(short, long)]
+        message: Option<String>,
+        /// Version that it follows, by number or digest [default: the one that the node serves]
+        #[arg(long, value_name = "VERSION")]
+        parent: Option<String>,
+        #[command(flatten)]
+        after: After,
+    },
+    /// Check a configuration without publishing it
+    Check {
+        /// The configuration; `-` reads standard input
+        file: PathBuf,
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
+    /// Versions of a fleet, newest first
+    List {
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// Only versions before this one
+        #[arg(long, value_name = "VERSION")]
+        before: Option<u64>,
+        /// How many, at most 1,000
+        #[arg(long, default_value_t = 100)]
+        limit: u32,
+        #[command(flatten)]
+        watch: Watch,
+    },
+    /// Print a version: its document, or with `--output json` all of it
+    Show {
+        /// Number of the version [default: the newest]
+        number: Option<u64>,
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
+    /// What changed from one version to another, or would if a file were published, by endpoint and backend
+    Diff {
+        /// Number of the version before; with --file it may be left out [default: the newest]
+        #[arg(required_unless_present = "file")]
+        from: Option<u64>,
+        /// Number of the version after [default: the newest]
+        #[arg(conflicts_with = "file")]
+        to: Option<u64>,
+        /// Compare with this file instead of a version; `-` reads standard input
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// Show both documents line by line instead
+        #[arg(long)]
+        unified: bool,
+        /// Show secrets, too, to operators; otherwise one sees only where they differ
+        #[arg(long)]
+        show_secrets: bool,
+    },
+    /// Publish an old version's content as a new version
+    Rollback {
+        /// Number of the version to go back to [default: the last that served well; at a terminal it is asked for while the newest
+        /// serves well]
+        to: Option<u64>,
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// Why, for the list of versions
+        #[arg(short, long, default_value = "", hide_default_value = true)]
+        message: String,
+        /// Go back also from a version that serves well; without a terminal nothing is ever asked
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        after: After,
+    },
+    /// Write a version's document, byte for byte as it was published
+    Export {
+        /// Number of the version [default: the newest]
+        number: Option<u64>,
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// File to write [default: standard output]
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Wait until every living node of the fleet has taken a version over
+    ///
+    /// Ends with 0 when all have it, with 3 as soon as a gateway refuses it (its words are printed), and with 4 when the
+    /// time is over.
+    Wait {
+        /// Number of the version [default: the newest]
+        number: Option<u64>,
+        /// Fleet that is meant
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// How long to wait, for instance 90s or 10m
+        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
+        timeout: u64,
+    },
+}
+
+impl Config {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let fleet = self.fleet().to_owned();
+        let done = self.carry_out(client, output).await;
+        match done {
+            Err(error) => Err(with_fleets(client, error, &fleet).await),
+            done => done,
+        }
+    }
+
+    fn fleet(&self) -> &str {
+        match self {
+            Self::Publish { fleet, .. }
+            | Self::Check { fleet, .. }
+            | Self::List { fleet, .. }
+            | Self::Show { fleet, .. }
+            | Self::Diff { fleet, .. }
+            | Self::Rollback { fleet, .. }
+            | Self::Export { fleet, .. }
+            | Self::Wait { fleet, .. } => fleet,
+            // The node names it.
+            Self::Adopt { .. } => "",
+        }
+    }
+
+    async fn carry_out(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        match self {
+            Self::Publish {
+                file,
+                fleet,
+                message,
+                parent,
+                yes,
+                after,
+            } => {
+                let body = read(&file)?;
+                let parent = match output {
+                    // Whoever thinks about the question must not undo what comes meanwhile.
+                    Output::Table => Some(match parent {
+                        Some(parent) => parent,
+                        None => lost::newest_digest(client, &fleet).await?,
+                    }),
+                    Output::Json | Output::Yaml => parent,
+                };
+                if output == Output::Table {
+                    lost::tell(client, (&body, &fleet), yes || !lost::may_ask(output)).await?;
+                }
+                let asked = (body, fleet.as_str(), message.as_str());
+                let published = publish(client, asked, parent.as_deref()).await?;
+                tell(client, (&fleet, &published), "", after, output).await
+            }
+            Self::Adopt {
+                node,
+                message,
+                parent,
+                after,
+            } => {
+                let node = nodes::find(client, &node).await?;
+                let ask = Ask {
+                    path: nodes::path(&node, "/document"),
+                    ..Ask::default()
+                };
+                let body = client.ask(ask).await?;
+                let message = message.unwrap_or_else(|| format!("adopted from {}", node.name));
+                let asked = (body, node.fleet.as_str(), message.as_str());
+                // Its file was made from that one, and knows nothing of what came later.
+                let parent = parent.or(node.applied_digest);
+                let published = publish(client, asked, parent.as_deref()).await?;
+                let note = format!(": what {} had", node.name);
+                tell(client, (&node.fleet, &published), &note, after, output).await
+            }
+            Self::Check { file, fleet } => check(client, &file, &fleet, output).await,
+            Self::List {
+                fleet,
+                before,
+                limit,
+                watch,
+            } => {
+                let before = before.map_or(String::new(), |it| format!("&cursor={it}"));
+                let path = format!(
+                    "/v1/fleets/{}/versions?limit={limit}{before}",
+                    encode(&fleet)
+                );
+                watch
+                    .show_path(client, &path, output, tables::versions)
+                    .await
+            }
+            Self::Show { number, fleet } => {
+                let path = version_path(client, &fleet, number).await?;
+                let version: api::Version = client.get(&path).await?;
+                output.print(&version, |version| {
+                    serde_json::to_string_pretty(&version.document).unwrap_or_default()
+                })?;
+                let hidden = placeholders(&version.document).len();
+                if hidden > 0 {
+                    tell!(
+                        "secrets that are hidden from your role: {hidden}. `config publish` refuses this copy; operators get a whole one with `config export`"
+                    );
+                }
+                Ok(())
+            }
+            Self::Diff {
+                from,
+                to,
+                file,
+                fleet,
+                unified,
+                show_secrets,
+            } => {
+                let asked = (from, to, show_secrets);
+                let diff = difference(client, &fleet, asked, file.as_deref()).await?;
+                output.print(&diff, |diff| match unified {
+                    true => diff.unified.trim_end().to_owned(),
+                    false => changes(diff),
+                })
+            }
+            Self::Rollback {
+                to,
+                fleet,
+                message,
+                yes,
+                after,
+            } => {
+                let to = match to {
+                    Some(to) => to,
+                    None => back::last_good(client, &fleet, !yes && lost::may_ask(output)).await?,
+                };
+                let body = serde_json::json!({ "to": to, "message": message });
+                let path = format!("/v1/fleets/{}/rollback", encode(&fleet));
+                let done = client.ask(Ask::post(path, &body)).await?;
+                let done: api::Published = serde_json::from_slice(&done)?;
+                let note = format!(": the content of v{to} again");
+                tell(client, (&fleet, &done), &note, after, output).await
+            }
+            Self::Export {
+                number,
+                fleet,
+                file,
+            } => export(client, &fleet, number, file.as_deref()).await,
+            Self::Wait {
+                number,
+                fleet,
+                timeout,
+            } => {
+                let number = number_or_newest(client, &fleet, number).await?;
+                let limit = Duration::from_secs(timeout);
+                wait::run(client, (&fleet, number), limit, output).await
+            }
+        }
+    }
+}
+
+/// Names the fleets there are when the one that was asked for is not one of them.
+pub async fn with_fleets(client: &ApiClient, error: anyhow::Error, fleet: &str) -> anyhow::Error {
+    let unknown = error
+        .downcast_ref::<Refused>()
+        .is_some_and(|refused| refused.kind() == "no-such-fleet" || refused.status == 404);
+    if !unknown {
+        return error;
+    }
+    let known = all_fleets(client, STALE).await;
+    let known = known.map(|list| list.fleets).unwrap_or_default();
+    let names: Vec<_> = known.iter().map(|it| it.name.as_str()).collect();
+    if names.is_empty() || names.contains(&fleet) {
+        return error;
+    }
+    match error.downcast::<Refused>() {
+        Ok(mut refused) => {
+            refused.problem.detail = format!("there is no fleet {fleet}{}", hint(fleet, names));
+            refused.into()
+        }
+        Err(error) => error,
+    }
+}
+
+async fn newest(client: &ApiClient, fleet: &str) -> anyhow::Result<Option<api::VersionSummary>> {
+    let path = format!("/v1/fleets/{}/versions?limit=1", encode(fleet));
+    let list: api::VersionList = client.get(&path).await?;
+    Ok(list.versions.into_iter().next())
+}
+
+async fn number_or_newest(
+    client: &ApiClient,
+    fleet: &str,
+    number: Option<u64>,
+) -> anyhow::Result<u64> {
+    if let Some(number) = number {
+        return Ok(number);
+    }
+    match newest(client, fleet).await? {
+        Some(newest) => Ok(newest.number),
+        None => {
+            bail!("the fleet {fleet} has no version yet; `config publish FILE` makes the first")
+        }
+    }
+}
+
+async fn version_path(
+    client: &ApiClient,
+    fleet: &str,
+    number: Option<u64>,
+) -> anyhow::Result<String> {
+    let number = number_or_newest(client, fleet, number).await?;
+    Ok(format!("/v1/fleets/{}/versions/{number}", encode(fleet)))
+}
+
+async fn check(client: &ApiClient, file: &Path, fleet: &str, output: Output) -> anyhow::Result<()> {
+    let summary = matches!(output, Output::Table);
+    let ask = Ask {
+        method: Method::POST,
+        path: format!("/v1/fleets/{}/check?summary={summary}", encode(fleet)),
+        headers: vec![("content-type", "application/json".into())],
+        body: read(file)?,
+        only_reads: true,
+        ..Ask::default()
+    };
+    let answer = client.ask(ask).await?;
+    // A list: that is all an older manager gives, and what programs read here.
+    let checked = match serde_json::from_slice(&answer) {
+        Ok(findings) => api::Checked {
+            findings,
+            ..api::Checked::default()
+        },
+        Err(_) => serde_json::from_slice(&answer)?,
+    };
+    output.print(&checked.findings, |findings| {
+        let mut lines = tables::findings(findings, &checked.summary);
+        lines.push(format!(
+            "{} can be published to fleet {fleet}",
+            file.display()
+        ));
+        lines.join("\n")
+    })
+}
+
+/// Between two versions, or between a version and a file. Without a number the API takes the newest.
+async fn difference(
+    client: &ApiClient,
+    fleet: &str,
+    (from, to, show_secrets): (Option<u64>, Option<u64>, bool),
+    file: Option<&Path>,
+) -> anyhow::Result<api::ConfigurationDiff> {
+    let given = [("from", from), ("to", to)];
+    let given = given.map(|(key, number)| number.map(|number| format!("{key}={number}")));
+    let mut query: Vec<_> = given.into_iter().flatten().collect();
+    query.push(secrets(show_secrets).to_owned());
+    let path = format!("/v1/fleets/{}/diff?{}", encode(fleet), query.join("&"));
+    let Some(file) = file else {
+        return client.get(&path).await;
+    };
+    let ask = Ask {
+        method: Method::POST,
+        path,
+        headers: vec![("content-type", "application/json".into())],
+        body: read(file)?,
+        only_reads: true,
+        ..Ask::default()
+    };
+    Ok(serde_json::from_slice(&client.ask(ask).await?)?)
+}
+
+/// Who may not have the secrets may see the rest.
+fn with_show(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast::<Refused>() {
+        Ok(mut refused) => {
+            if refused.kind() == "forbidden" {
+                let advice = ", because it has the secrets in it; `config show` prints it without";
+                refused.problem.detail.push_str(advice);
+            }
+            refused.into()
+        }
+        Err(error) => error,
+    }
+}
+
+async fn export(
+    client: &ApiClient,
+    fleet: &str,
+    number: Option<u64>,
+    to: Option<&Path>,
+) -> anyhow::Result<()> {
+    let number = number_or_newest(client, fleet, number).await?;
+    let ask = Ask {
+        path: format!("/v1/fleets/{}/versions/{number}/document", encode(fleet)),
+        ..Ask::default()
+    };
+    let document = client.ask(ask).await.map_err(with_show)?;
+    write_to(to, &document)?;
+    // Beside the document, which is byte for byte what was published.
+    tell!("v{number} of fleet {fleet}; `config publish --parent {number}` replaces no newer one");
+    Ok(())
+}

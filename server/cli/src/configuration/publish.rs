@@ -1,0 +1,243 @@
+//! Publications: what they start from, and what they changed.
+
+use anyhow::bail;
+use http::Method;
+use krakend_api as api;
+
+use super::{newest, wait};
+use crate::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::encode,
+    refused::Refused,
+    tables::{self, plural},
+};
+
+/// Changes that a publication lists.
+const MAX_TOLD: usize = 20;
+
+/// What follows a publication.
+#[derive(Clone, Copy, clap::Args)]
+pub struct After {
+    /// Wait up to 5 minutes until every node has taken it over, and end as `config wait` does
+    #[arg(long)]
+    wait: bool,
+    /// Show changed secrets, too; otherwise one sees only where they differ, because such output ends in logs
+    #[arg(long)]
+    show_secrets: bool,
+}
+
+/// How a difference is asked for.
+pub fn secrets(show: bool) -> &'static str {
+    match show {
+        true => "secrets=shown",
+        false => "secrets=hidden",
+    }
+}
+
+/// Publishes a document as the next version after `parent`: a number, a digest, or the newest one.
+pub async fn publish(
+    client: &ApiClient,
+    (body, fleet, message): (Vec<u8>, &str, &str),
+    parent: Option<&str>,
+) -> anyhow::Result<api::Published> {
+    let precondition = match digest_of(client, fleet, parent).await? {
+        Some(digest) => ("if-match", format!("\"{digest}\"")),
+        None => ("if-none-match", "*".into()),
+    };
+    let ask = Ask {
+        method: Method::POST,
+        path: format!(
+            "/v1/fleets/{}/versions?message={}",
+            encode(fleet),
+            encode(message)
+        ),
+        headers: vec![
+            precondition,
+            ("idempotency-key", uuid::Uuid::new_v4().to_string()),
+            ("content-type", "application/json".into()),
+        ],
+        body,
+        ..Ask::default()
+    };
+    let done = client.ask(ask).await;
+    let done = done.map_err(|error| match error.downcast::<Refused>() {
+        Ok(refused) => refused.with_flags().into(),
+        Err(error) => error,
+    });
+    Ok(serde_json::from_slice(&done?)?)
+}
+
+/// The digest of the version that a publication starts from; none where there is no version yet, which is version 0.
+async fn digest_of(
+    client: &ApiClient,
+    fleet: &str,
+    parent: Option<&str>,
+) -> anyhow::Result<Option<String>> {
+    let Some(parent) = parent else {
+        return Ok(newest(client, fleet).await?.map(|newest| newest.digest));
+    };
+    let number = match parent.trim_start_matches('v').parse::<u64>() {
+        Ok(0) => return Ok(None),
+        Ok(number) => number,
+        Err(_) => return Ok(Some(parent.to_owned())),
+    };
+    // Lists know it also when its document was dropped.
+    let before = number.saturating_add(1);
+    let path = format!(
+        "/v1/fleets/{}/versions?limit=1&cursor={before}",
+        encode(fleet)
+    );
+    let list: api::VersionList = client.get(&path).await?;
+    match list.versions.into_iter().find(|it| it.number == number) {
+        Some(version) => Ok(Some(version.digest)),
+        None => bail!("the fleet {fleet} has no version {number}"),
+    }
+}
+
+/// Prints what was published and, for people, what that changed; then waits for the nodes where that is wanted.
+pub async fn tell(
+    client: &ApiClient,
+    (fleet, published): (&str, &api::Published),
+    note: &str,
+    after: After,
+    output: Output,
+) -> anyhow::Result<()> {
+    let replaced = match output {
+        Output::Table if !published.unchanged => {
+            replaced(client, fleet, published.number, after.show_secrets).await
+        }
+        _ => String::new(),
+    };
+    output.print(published, |published| {
+        format!("{}{note}{replaced}", tables::published(published))
+    })?;
+    match after.wait {
+        true => wait::after_publishing(client, fleet, published.number, output).await,
+        false => Ok(()),
+    }
+}
+
+/// What the version before had otherwise. The publication is done, so this is left out where it cannot be had.
+async fn replaced(client: &ApiClient, fleet: &str, number: u64, show: bool) -> String {
+    let before = number.saturating_sub(1);
+    if before == 0 {
+        return String::new();
+    }
+    let path = format!(
+        "/v1/fleets/{}/diff?from={before}&to={number}&{}",
+        encode(fleet),
+        secrets(show)
+    );
+    let diff = client.get::<api::ConfigurationDiff>(&path).await;
+    diff.map_or_else(|_| String::new(), |diff| format!("\n{}", in_short(&diff)))
+}
+
+/// A line for each change, as far as anybody reads them.
+fn in_short(diff: &api::ConfigurationDiff) -> String {
+    let mut lines = vec![format!("it replaces v{}: {}", diff.from, counts(diff))];
+    for change in diff.changes.iter().take(MAX_TOLD) {
+        let details = change.details.join("; ");
+        let colon = if details.is_empty() { "" } else { ": " };
+        lines.push(format!("{}{colon}{details}", head(change)));
+    }
+    let more = diff.changes.len().saturating_sub(MAX_TOLD);
+    if more > 0 {
+        lines.push(format!(
+            "and {more} more: `config diff {} {}`",
+            diff.from, diff.to
+        ));
+    }
+    lines.join("\n")
+}
+
+/// The structural differences, as a person reads them.
+pub fn changes(diff: &api::ConfigurationDiff) -> String {
+    let to = match diff.to {
+        0 => "the file".into(),
+        number => format!("v{number}"),
+    };
+    let mut lines = vec![format!(
+        "{}: v{} → {to}: {}",
+        diff.fleet,
+        diff.from,
+        counts(diff)
+    )];
+    for change in &diff.changes {
+        match change.details.as_slice() {
+            [one] => lines.push(format!("{}: {one}", head(change))),
+            several => {
+                lines.push(head(change));
+                lines.extend(several.iter().map(|detail| format!("    {detail}")));
+            }
+        }
+    }
+    lines.join("\n")
+}
+
+fn counts(diff: &api::ConfigurationDiff) -> String {
+    if diff.changes.is_empty() {
+        return "nothing changes".into();
+    }
+    format!(
+        "{} added, {} changed, {} removed",
+        plural(diff.endpoints_added, "endpoint"),
+        diff.endpoints_changed,
+        diff.endpoints_removed
+    )
+}
+
+fn head(change: &api::ConfigurationChange) -> String {
+    let mark = match change.kind {
+        api::ChangeKind::Added => '+',
+        api::ChangeKind::Changed => '~',
+        api::ChangeKind::Removed => '-',
+    };
+    format!("{mark} {}", change.subject)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_publication_tells_a_line_for_each_change_and_where_the_rest_is() {
+        let change = |subject: String, details: &[&str]| api::ConfigurationChange {
+            kind: api::ChangeKind::Changed,
+            subject,
+            method: None,
+            endpoint: None,
+            details: details.iter().map(|it| (*it).to_owned()).collect(),
+        };
+        let mut changes = vec![
+            change(
+                "endpoint GET /a".into(),
+                &["timeout 2s → 3s", "backend GET /b added"],
+            ),
+            change("/name".into(), &[]),
+        ];
+        changes.extend((2..25).map(|at| change(format!("/{at}"), &[])));
+        let diff = api::ConfigurationDiff {
+            fleet: "default".into(),
+            from: 3,
+            to: 4,
+            endpoints_added: 0,
+            endpoints_changed: 1,
+            endpoints_removed: 0,
+            changes,
+            unified: String::new(),
+        };
+        let text = in_short(&diff);
+        let lines: Vec<_> = text.lines().collect();
+        assert_eq!(lines.len(), 1 + MAX_TOLD + 1);
+        assert_eq!(
+            lines[..3],
+            [
+                "it replaces v3: 0 endpoints added, 1 changed, 0 removed",
+                "~ endpoint GET /a: timeout 2s → 3s; backend GET /b added",
+                "~ /name",
+            ]
+        );
+        assert_eq!(lines[21], "and 5 more: `config diff 3 4`");
+    }
+}

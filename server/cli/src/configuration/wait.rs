@@ -1,0 +1,185 @@
+//! Waiting until a fleet's nodes have a version.
+
+use std::time::{Duration, Instant};
+
+use krakend_api as api;
+
+use crate::{
+    Output,
+    client::ApiClient,
+    commands::encode,
+    output::{Ended, LATE, REFUSED, say},
+    refused::Refused,
+    tables::plural,
+};
+
+const POLL: Duration = Duration::from_secs(1);
+/// `--wait` of a publication.
+const AFTER_PUBLISHING: Duration = Duration::from_secs(300);
+
+/// `config wait`: for programs the rollout, however it ends.
+pub async fn run(
+    client: &ApiClient,
+    (fleet, number): (&str, u64),
+    limit: Duration,
+    output: Output,
+) -> anyhow::Result<()> {
+    let rollout = follow(client, (fleet, number), limit, output).await?;
+    let ended = verdict(&rollout, limit);
+    match output {
+        Output::Table => {
+            say(&ended?)?;
+        }
+        Output::Json | Output::Yaml => {
+            output.print(&rollout, |_| String::new())?;
+            ended?;
+        }
+    }
+    Ok(())
+}
+
+/// The same after a publication, whose answer is printed already: programs go by the exit code.
+pub async fn after_publishing(
+    client: &ApiClient,
+    fleet: &str,
+    number: u64,
+    output: Output,
+) -> anyhow::Result<()> {
+    let rollout = follow(client, (fleet, number), AFTER_PUBLISHING, output).await?;
+    let line = verdict(&rollout, AFTER_PUBLISHING)?;
+    if output == Output::Table {
+        say(&line)?;
+    }
+    Ok(())
+}
+
+/// Looks until all nodes have the version, one refuses it, or the time is over.
+async fn follow(
+    client: &ApiClient,
+    (fleet, number): (&str, u64),
+    limit: Duration,
+    output: Output,
+) -> anyhow::Result<api::Rollout> {
+    let path = format!("/v1/fleets/{}/rollout?version={number}", encode(fleet));
+    let began = Instant::now();
+    let mut told = String::new();
+    loop {
+        let answer = client.get::<api::Rollout>(&path).await;
+        let late = began.elapsed() > limit;
+        match answer {
+            Ok(rollout) if late || is_decided(&rollout) => return Ok(rollout),
+            Ok(rollout) => {
+                let line = line(&rollout);
+                if line != told {
+                    // Programs read problems there, and nothing else.
+                    if output == Output::Table {
+                        krakend_log::tell!("{line}");
+                    }
+                    told = line;
+                }
+            }
+            Err(error) if is_awaited(&error) => {
+                if late {
+                    return Err(Ended::with(LATE, format!("{error:#}")));
+                }
+            }
+            Err(error) if late || is_final(&error) => return Err(error),
+            // A leader that is being elected is no reason to fail a pipeline.
+            Err(_) => {}
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Somebody else may be about to publish it.
+fn is_awaited(error: &anyhow::Error) -> bool {
+    let refused = error.downcast_ref::<Refused>();
+    refused.is_some_and(|it| it.kind() == "not-found")
+}
+
+fn is_final(error: &anyhow::Error) -> bool {
+    let refused = error.downcast_ref::<Refused>();
+    refused.is_some_and(|it| it.status.is_client_error())
+}
+
+/// While no node is up nothing is proved, and one may come back.
+fn is_decided(rollout: &api::Rollout) -> bool {
+    let progress = &rollout.progress;
+    progress.refused > 0 || (progress.pending == 0 && progress.total > 0)
+}
+
+fn line(rollout: &api::Rollout) -> String {
+    let progress = &rollout.progress;
+    let nodes = plural(progress.total, "node");
+    format!("v{} on {} of {nodes}", rollout.version, progress.applied)
+}
+
+/// The last line, or the end that a program tells by its exit code.
+fn verdict(rollout: &api::Rollout, limit: Duration) -> anyhow::Result<String> {
+    let refusing = rollout.nodes.iter().find_map(|node| {
+        let refusal = node.refusal.as_ref()?;
+        Some((&node.name, refusal))
+    });
+    if let Some((name, reason)) = refusing {
+        let count = plural(rollout.progress.refused, "node");
+        let text = format!(
+            "{count} refused v{}; {name} says:\n{reason}",
+            rollout.version
+        );
+        return Err(Ended::with(REFUSED, text));
+    }
+    let line = line(rollout);
+    if is_decided(rollout) {
+        return Ok(line);
+    }
+    if rollout.progress.total == 0 {
+        let (number, fleet) = (rollout.version, &rollout.fleet);
+        let text = format!(
+            "no node of fleet {fleet} was up within {} s, so nobody has tried v{number}: see `krakend-cluster-manager nodes --fleet {fleet}`",
+            limit.as_secs()
+        );
+        return Err(Ended::with(LATE, text));
+    }
+    let pending = rollout
+        .nodes
+        .iter()
+        .filter(|it| it.state == api::NodeRolloutState::Pending);
+    let names: Vec<_> = pending.map(|it| it.name.as_str()).collect();
+    let (names, limit) = (names.join(", "), limit.as_secs());
+    let text = format!("{line} after {limit} s; without it: {names}");
+    Err(Ended::with(LATE, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_that_no_node_could_try_is_not_taken_for_done() {
+        let rollout = |total, applied| api::Rollout {
+            fleet: "shop".into(),
+            version: 5,
+            digest: String::new(),
+            state: api::RolloutState::Complete,
+            published_at: String::new(),
+            superseded_by: None,
+            progress: api::RolloutProgress {
+                total,
+                applied,
+                ..api::RolloutProgress::default()
+            },
+            nodes: Vec::new(),
+        };
+        let limit = Duration::from_secs(30);
+        let nobody = verdict(&rollout(0, 0), limit).expect_err("nobody has it");
+        assert!(!is_decided(&rollout(0, 0)));
+        assert!(
+            nobody.to_string().contains("no node of fleet shop"),
+            "{nobody}"
+        );
+        assert_eq!(
+            verdict(&rollout(2, 2), limit).expect("done"),
+            "v5 on 2 of 2 nodes"
+        );
+    }
+}

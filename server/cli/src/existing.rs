@@ -1,0 +1,227 @@
+//! Filters that name what does not exist: an empty answer would say that there is such a thing, and that all is quiet.
+
+use anyhow::bail;
+use krakend_api as api;
+use krakend_redact::without_secrets;
+use serde_json::Value;
+
+use super::{client::ApiClient, commands::encode, hint::hint, members};
+
+/// What the trail says that was done, as the group's state words it.
+const ACTIONS: [&str; 33] = [
+    "confirm-clock",
+    "create-fleet",
+    "create-join-token",
+    "create-token",
+    "drain-node",
+    "enroll-manager",
+    "enroll-node",
+    "install-gossip-key",
+    "install-license",
+    "invite-manager",
+    "move-manager",
+    "node-left",
+    "promote-manager",
+    "publish",
+    "raise-feature-level",
+    "recover-group",
+    "register-node",
+    "remove-fleet",
+    "remove-gossip-key",
+    "remove-license",
+    "remove-manager",
+    "remove-node",
+    "reset-clock",
+    "restart-gateway",
+    "restore-group",
+    "revoke-join-token",
+    "revoke-token",
+    "rollback",
+    "rotate-secret",
+    "transfer-leadership",
+    "undrain-node",
+    "use-gossip-key",
+    "write",
+];
+
+/// Refuses what no record of the trail has and nobody is called. To be asked where a filter found nothing.
+pub async fn in_trail(
+    client: &ApiClient,
+    fleet: Option<&str>,
+    actor: Option<&str>,
+    action: Option<&str>,
+) -> anyhow::Result<()> {
+    if let Some(fleet) = fleet
+        && !has_records(client, "fleet", fleet).await?
+    {
+        members::must_exist(client, fleet).await?;
+    }
+    if let Some(action) = action
+        && !ACTIONS.contains(&action)
+        && !has_records(client, "action", action).await?
+    {
+        bail!("there is no action {action}{}", hint(action, ACTIONS));
+    }
+    if let Some(actor) = actor
+        && !has_records(client, "actor", actor).await?
+    {
+        let known = actors(client).await?;
+        let names: Vec<_> = known.iter().map(String::as_str).collect();
+        if !names.contains(&actor) {
+            bail!("nobody is called {actor}{}", hint(actor, names));
+        }
+    }
+    Ok(())
+}
+
+async fn has_records(client: &ApiClient, filter: &str, value: &str) -> anyhow::Result<bool> {
+    let path = format!("/v1/audit?limit=1&{filter}={}", encode(value));
+    let list: api::AuditList = client.get(&path).await?;
+    Ok(!list.records.is_empty())
+}
+
+/// Who wrote lately, the managers, and whose tokens there are, where one may know.
+async fn actors(client: &ApiClient) -> anyhow::Result<Vec<String>> {
+    let trail: api::AuditList = client.get("/v1/audit?limit=1000").await?;
+    let managers: api::ManagerList = client.get("/v1/managers").await?;
+    let tokens = client.get::<Value>("/v1/tokens").await.unwrap_or_default();
+    let tokens = tokens["tokens"].as_array().into_iter().flatten();
+    let mut names: Vec<String> = tokens
+        .flat_map(|it| [&it["name"], &it["id"]])
+        .filter_map(|it| Some(it.as_str()?.to_owned()))
+        .chain(trail.records.into_iter().map(|it| it.actor.name))
+        .chain(managers.managers.into_iter().map(|it| it.name))
+        .collect();
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+/// What statistics were asked for.
+#[derive(Clone, Debug, Default)]
+pub struct Served {
+    pub fleet: Option<String>,
+    pub endpoint: Option<String>,
+    pub method: Option<String>,
+    pub backend: Option<String>,
+}
+
+impl Served {
+    /// Refuses what neither the statistics nor the fleet's newest version know. To be asked where nothing was found.
+    pub async fn must_exist(&self, client: &ApiClient) -> anyhow::Result<()> {
+        if let Some(fleet) = &self.fleet {
+            members::must_exist(client, fleet).await?;
+        }
+        if self.endpoint.is_none() && self.method.is_none() && self.backend.is_none() {
+            return Ok(());
+        }
+        let fleet = self.fleet.as_deref().unwrap_or("default");
+        let known = Known::of(client, fleet).await?;
+        let wanted = [
+            ("endpoint", &self.endpoint, &known.endpoints),
+            ("method", &self.method, &known.methods),
+            ("backend", &self.backend, &known.backends),
+        ];
+        for (what, wanted, known) in wanted {
+            let Some(wanted) = wanted else { continue };
+            let names: Vec<_> = known.iter().map(String::as_str).collect();
+            if !names.contains(&wanted.as_str()) {
+                let hint = hint(wanted, names);
+                bail!("the fleet {fleet} has no {what} {wanted}{hint}");
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    endpoints: Vec<String>,
+    methods: Vec<String>,
+    backends: Vec<String>,
+}
+
+impl Known {
+    async fn of(client: &ApiClient, fleet: &str) -> anyhow::Result<Self> {
+        let mut known = Self::default();
+        let fleet = encode(fleet);
+        // A month, which is as long as statistics are kept.
+        let path = format!("/v1/statistics?fleet={fleet}&range_s=2592000");
+        let found: api::Statistics = client.get(&path).await?;
+        for row in found.endpoints {
+            known.endpoints.push(row.endpoint);
+            known.methods.push(row.method);
+        }
+        for row in found.backends {
+            known.add_backend(&row.host, &row.url_pattern);
+        }
+        let path = format!("/v1/fleets/{fleet}/versions?limit=1");
+        let list: api::VersionList = client.get(&path).await?;
+        if let Some(newest) = list.versions.first() {
+            let path = format!("/v1/fleets/{fleet}/versions/{}", newest.number);
+            let version: api::Version = client.get(&path).await?;
+            known.read(&version.document);
+        }
+        Ok(known)
+    }
+
+    fn read(&mut self, document: &Value) {
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+        for endpoint in list(&document["endpoints"]) {
+            self.endpoints.extend(text(&endpoint["endpoint"]));
+            let method = text(&endpoint["method"]).unwrap_or_else(|| "GET".into());
+            self.methods.push(method.to_uppercase());
+            for backend in list(&endpoint["backend"]) {
+                let hosts = [&backend["host"], &document["host"]];
+                let hosts = hosts.into_iter().find(|it| it.is_array()).map(list);
+                let pattern = text(&backend["url_pattern"]).unwrap_or_default();
+                for host in hosts.unwrap_or_default().iter().filter_map(text) {
+                    self.add_backend(&host, &pattern);
+                }
+            }
+        }
+    }
+
+    /// As statistics call it.
+    fn add_backend(&mut self, host: &str, pattern: &str) {
+        let (host, pattern) = (without_secrets(host), without_secrets(pattern));
+        self.backends.push(format!("{host}{pattern}"));
+        self.backends.extend([host, pattern]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn every_action_that_the_state_words_is_known() {
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../domain/src/state/told.rs");
+        let text = std::fs::read_to_string(file).expect("the wording");
+        let is_name = |word: &&str| {
+            word.contains('-') && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
+        };
+        let words: Vec<_> = text.split('"').filter(is_name).collect();
+        assert!(words.len() > 25, "{words:?}");
+        for word in words {
+            assert!(ACTIONS.contains(&word), "{word}");
+        }
+    }
+
+    #[test]
+    fn what_a_version_serves_is_known_before_anybody_asks_for_it() {
+        let mut known = Known::default();
+        known.read(&json!({"host": ["http://a"], "endpoints": [
+            {"endpoint": "/x", "method": "post", "backend": [{"url_pattern": "/y"}]},
+            {"endpoint": "/z", "backend": [{"url_pattern": "/z", "host": ["http://b"]}]},
+        ]}));
+        assert_eq!(known.endpoints, ["/x", "/z"]);
+        assert_eq!(known.methods, ["POST", "GET"]);
+        for backend in ["http://a/y", "/y", "http://b"] {
+            assert!(known.backends.contains(&backend.to_owned()), "{backend}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The installed licence.
+
+use std::path::{Path, PathBuf};
+
+use http::Method;
+use krakend_api as api;
+
+use crate::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::{delete, read_text},
+    tables, watch,
+};
+
+#[derive(clap::Subcommand)]
+pub enum License {
+    /// Install a licence
+    Install {
+        /// File with the licence; `-` reads standard input
+        file: PathBuf,
+    },
+    /// Which licence is installed, until when, and how many seats are taken
+    Show(watch::Watch),
+    /// Remove the licence; the free version's limits hold from then on
+    Remove,
+}
+
+impl License {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        match self {
+            Self::Show(watch) => {
+                let shown = watch.show_path(client, "/v1/license", output, tables::license);
+                shown.await
+            }
+            Self::Remove => {
+                delete(client, "/v1/license").await?;
+                let text = "the licence is removed; the free limits hold";
+                output.done("remove-license", "licence", text)
+            }
+            Self::Install { file } => {
+                let license = ask_license(client, Method::PUT, "/v1/license", &file).await?;
+                output.print(&license, tables::license)
+            }
+        }
+    }
+}
+
+/// Asks a manager whether it would install the licence.
+pub async fn verify(client: &ApiClient, file: &Path, output: Output) -> anyhow::Result<()> {
+    let license = ask_license(client, Method::POST, "/v1/license/verify", file).await?;
+    output.print(&license, tables::license)
+}
+
+async fn ask_license(
+    client: &ApiClient,
+    method: Method,
+    path: &str,
+    file: &Path,
+) -> anyhow::Result<api::License> {
+    let token = read_text(file)?;
+    let ask = Ask {
+        method,
+        path: path.into(),
+        body: serde_json::to_vec(&serde_json::json!({ "token": token.trim() }))?,
+        ..Ask::default()
+    };
+    Ok(serde_json::from_slice(&client.ask(ask).await?)?)
+}

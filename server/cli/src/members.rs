@@ -1,0 +1,244 @@
+use anyhow::bail;
+use clap::Subcommand;
+use http::Method;
+use krakend_api as api;
+use krakend_settings::parse_duration;
+
+use super::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::{delete, encode, print},
+    hint::hint,
+    tables,
+    watch::Watch,
+};
+
+#[derive(Subcommand)]
+pub enum Managers {
+    /// Who is in the group, who leads, how far each is behind; the same as `managers` alone
+    List(Watch),
+    /// Invite a new manager: prints what to put on its machine
+    Add {
+        /// How long the invitation is valid, for instance 1h
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+        ttl: u64,
+    },
+    /// Take a manager out of the group, by name or id
+    Remove {
+        /// Name or id
+        manager: String,
+    },
+    /// Give a manager that has just joined its vote now, without waiting until it was stable
+    Promote {
+        /// Name or id
+        manager: String,
+    },
+    /// Make another manager the leader
+    TransferLeadership {
+        /// Name or id [default: the one whose log reaches furthest]
+        manager: Option<String>,
+    },
+}
+
+#[derive(Subcommand)]
+pub enum Fleets {
+    /// Fleets with their newest version and number of nodes
+    List(Watch),
+    /// Make a fleet; nodes join it by a join token that names it
+    Create {
+        /// 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
+        name: String,
+        /// What its nodes will run: configurations are judged by that until there are some
+        #[arg(long, value_enum)]
+        gateway: Option<Gateway>,
+    },
+    /// Remove a fleet that has no nodes, with its versions and join tokens
+    Remove {
+        /// Its name
+        name: String,
+    },
+}
+
+/// What serves the traffic on nodes.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum Gateway {
+    /// A real KrakenD
+    Krakend,
+    /// The gateway inside krakend-node
+    Embedded,
+}
+
+/// `managers …`
+pub async fn managers(client: &ApiClient, command: Managers, output: Output) -> anyhow::Result<()> {
+    match command {
+        Managers::List(watch) => {
+            let path = "/v1/managers";
+            watch
+                .show_path(client, path, output, tables::managers)
+                .await
+        }
+        Managers::Add { ttl } => {
+            let body = serde_json::json!({ "ttl_s": ttl });
+            let made = client.ask(Ask::post("/v1/managers", &body)).await?;
+            let made: api::ManagerInvitation = serde_json::from_slice(&made)?;
+            print(&made, output, invitation)
+        }
+        Managers::Remove { manager } => {
+            delete(client, &format!("/v1/managers/{}", encode(&manager))).await?;
+            let text =
+                format!("{manager} is out of the group; stop it and remove its data directory");
+            output.done("remove-manager", &manager, &text)
+        }
+        Managers::Promote { manager } => {
+            let path = format!("/v1/managers/{}/promote", encode(&manager));
+            client.ask(Ask::post(path, &serde_json::json!({}))).await?;
+            output.done(
+                "promote-manager",
+                &manager,
+                &format!("{manager} has a vote"),
+            )
+        }
+        Managers::TransferLeadership { manager } => {
+            let body = serde_json::json!({ "to": manager });
+            let done = client.ask(Ask::post("/v1/leadership", &body)).await?;
+            let done: api::LeadershipTransfer = serde_json::from_slice(&done)?;
+            print(&done, output, |done| format!("{} leads", done.leader_name))
+        }
+    }
+}
+
+/// `fleets …`
+pub async fn fleets(client: &ApiClient, command: Fleets, output: Output) -> anyhow::Result<()> {
+    match command {
+        Fleets::List(watch) => {
+            watch
+                .show(output, || async {
+                    output.text(&all_fleets(client, "").await?, tables::fleets)
+                })
+                .await
+        }
+        Fleets::Create { name, gateway } => {
+            let gateway = match gateway {
+                None => "",
+                Some(Gateway::Krakend) => "?gateway=krakend",
+                Some(Gateway::Embedded) => "?gateway=embedded",
+            };
+            let ask = Ask {
+                method: Method::PUT,
+                path: format!("/v1/fleets/{}{gateway}", encode(&name)),
+                ..Ask::default()
+            };
+            client.ask(ask).await?;
+            let text = format!(
+                "fleet {name} is there; its nodes join with `token create-join --fleet {name}`"
+            );
+            output.done("create-fleet", &name, &text)
+        }
+        Fleets::Remove { name } => {
+            delete(client, &format!("/v1/fleets/{}", encode(&name))).await?;
+            let text = format!("fleet {name} is removed, with its versions and join tokens");
+            output.done("remove-fleet", &name, &text)
+        }
+    }
+}
+
+/// As a manager has them that may have no leader.
+pub const STALE: &str = "&consistency=stale";
+
+/// All fleets, page by page. `read` goes into the query, behind other parameters.
+pub async fn all_fleets(client: &ApiClient, read: &str) -> anyhow::Result<api::FleetList> {
+    let mut all = api::FleetList {
+        fleets: Vec::new(),
+        next_cursor: None,
+    };
+    loop {
+        let cursor = all.next_cursor.take();
+        let cursor = cursor.map_or(String::new(), |it| format!("&cursor={}", encode(&it)));
+        let path = format!("/v1/fleets?limit=1000{read}{cursor}");
+        let page: api::FleetList = client.get(&path).await?;
+        all.fleets.extend(page.fleets);
+        all.next_cursor = page.next_cursor;
+        if all.next_cursor.is_none() {
+            return Ok(all);
+        }
+    }
+}
+
+/// Refuses a name that no fleet has: an empty list would say that there is one.
+pub async fn must_exist(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+    is_one_of(&all_fleets(client, STALE).await?, fleet)
+}
+
+pub fn is_one_of(list: &api::FleetList, fleet: &str) -> anyhow::Result<()> {
+    let names: Vec<_> = list.fleets.iter().map(|it| it.name.as_str()).collect();
+    match names.contains(&fleet) {
+        true => Ok(()),
+        false => bail!("there is no fleet {fleet}{}", hint(fleet, names)),
+    }
+}
+
+fn invitation(made: &api::ManagerInvitation) -> String {
+    format!(
+        "On the new manager's machine, until {}:\n\n  /etc/krakend/manager-join-token (mode 0600)\n    {}\n\n  /etc/krakend/cluster-manager.yml\n    advertise: <its name or address>\n    join: [{}]\n\nThen start krakend-cluster-manager there. It joins as learner and has a vote once it was stable for ten seconds.",
+        made.expires_at,
+        made.token,
+        made.join.join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    fn page(name: &str, next: Option<&str>) -> String {
+        let fleet = api::Fleet {
+            name: name.into(),
+            ..api::Fleet::default()
+        };
+        let page = api::FleetList {
+            fleets: vec![fleet],
+            next_cursor: next.map(Into::into),
+        };
+        serde_json::to_string(&page).expect("JSON")
+    }
+
+    #[tokio::test]
+    async fn fleets_are_read_to_the_last_page() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let manager = async move {
+            let pages = [
+                ("?limit=1000 HTTP", page("a", Some("a"))),
+                ("?limit=1000&cursor=a HTTP", page("b", None)),
+            ];
+            for (asked, body) in pages {
+                let (mut stream, _) = listener.accept().await.expect("a connection");
+                let mut request = [0; 4096];
+                let length = stream.read(&mut request).await.expect("a request");
+                let request = String::from_utf8_lossy(&request[..length]);
+                assert!(request.contains(asked), "{request}");
+                let length = body.len();
+                let answer = format!(
+                    "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
+                );
+                stream.write_all(answer.as_bytes()).await.expect("sent");
+            }
+        };
+        let profiles = tempfile::NamedTempFile::new().expect("no profiles");
+        let client = ApiClient::new(&super::super::Client {
+            server: vec![format!("http://{address}")],
+            token: Some("t".into()),
+            config: Some(profiles.path().into()),
+            ..Default::default()
+        });
+        let client = client.expect("a client");
+        let (all, ()) = tokio::join!(all_fleets(&client, ""), manager);
+        let all = all.expect("read").fleets.into_iter().map(|it| it.name);
+        assert_eq!(all.collect::<Vec<_>>(), ["a", "b"]);
+    }
+}

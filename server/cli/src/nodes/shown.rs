@@ -1,0 +1,126 @@
+//! What `nodes` says of one node.
+
+use krakend_api as api;
+
+use crate::tables::{ms, one_decimal, or_dash, word};
+
+/// Everything about one node.
+pub fn shown(node: &api::Node) -> String {
+    let mut lines = vec![
+        format!("Node        {} (krakend_{})", node.name, node.id),
+        format!(
+            "State       {} since {}",
+            word(node.state),
+            node.state_since
+        ),
+        format!("Fleet       {}", node.fleet),
+        format!(
+            "Gateway     {} {} at {}",
+            word(node.gateway),
+            node.gateway_version,
+            node.gateway_address
+        ),
+        format!(
+            "Program     krakend-node {}, joined {}",
+            node.version, node.joined_at
+        ),
+        format!(
+            "Serves      {}",
+            serves(node.applied_version, node.desired_version)
+        ),
+        format!(
+            "Seat        {}, lease until {}",
+            if node.holds_seat { "held" } else { "none" },
+            or_dash(node.lease_expires_at.clone())
+        ),
+        format!("Traffic     {}", traffic(node)),
+    ];
+    let mut add = |name: &str, text: Option<String>| {
+        lines.extend(text.map(|text| format!("{name:<12}{text}")));
+    };
+    let ready = node
+        .ready
+        .map(|ready| if ready { "yes" } else { "no" }.to_owned());
+    add("Ready", ready);
+    let draining = node.draining_since.as_ref();
+    add(
+        "Draining",
+        draining.map(|since| format!("since {since}: no new traffic")),
+    );
+    add("Down at", node.down_at.clone());
+    add("Refusal", node.refusal.clone());
+    add(
+        "Gossip",
+        node.gossip_blocked_since
+            .as_ref()
+            .map(|it| format!("blocked since {it}")),
+    );
+    let free = node.free_version_since.as_ref();
+    add(
+        "Free",
+        free.map(|it| format!("version since {it}: its lease has ended")),
+    );
+    let twin = node.duplicate_since.as_ref();
+    add(
+        "Duplicate",
+        twin.map(|since| {
+            let at = node.duplicate_addresses.join(" and at ");
+            format!("two processes use this id since {since}, at {at}: copied directory or cloned machine?")
+        }),
+    );
+    add("Moved", node.moved.as_ref().map(moved));
+    let session = node.session_manager.as_ref();
+    add(
+        "Session",
+        session.map(|it| format!("with {it}, heard {}", or_dash(node.heard_at.clone()))),
+    );
+    let drift = node.drift.as_ref();
+    add(
+        "Drift",
+        drift.map(|it| format!("{} ({}), found {}", it.reason, it.file, it.found_at)),
+    );
+    lines.join("\n")
+}
+
+fn traffic(node: &api::Node) -> String {
+    if node.requests_per_s.is_none() {
+        return "no data".into();
+    }
+    format!(
+        "{} requests/s, {} errors/s, p99 {}, {} connections",
+        one_decimal(node.requests_per_s),
+        one_decimal(node.errors_per_s),
+        ms(node.latency_p99_ms),
+        or_dash(node.connections)
+    )
+}
+
+fn serves(applied: Option<u64>, desired: Option<u64>) -> String {
+    match (applied, desired) {
+        (None, None) => "no version: its fleet has none yet".into(),
+        (None, Some(desired)) => format!("no version, v{desired} is desired"),
+        (Some(applied), Some(desired)) if applied != desired => {
+            format!("v{applied}, v{desired} is desired")
+        }
+        (Some(applied), _) => format!("v{applied}"),
+    }
+}
+
+/// One that runs is not kept out by this, and whoever removes it should know.
+pub fn removed(node: &api::Node) -> String {
+    let name = &node.name;
+    match node.state {
+        api::NodeState::Active => format!(
+            "{name} is removed, but it runs and joins again while there is a seat: `krakend-node leave` on its machine takes it out for good"
+        ),
+        _ => format!("{name} is removed; its seat is free"),
+    }
+}
+
+fn moved(it: &api::NodeMove) -> String {
+    let text = format!("here at {}, from {}", it.at, it.gateway_address);
+    match it.returns {
+        0 => text,
+        times => format!("{text}; back and forth {times} times: two processes with one id?"),
+    }
+}

@@ -1,0 +1,68 @@
+//! Flags that every command has.
+
+use std::path::PathBuf;
+
+use clap::{ArgMatches, Args, parser::ValueSource};
+
+use crate::{Output, profile::Flags};
+
+/// Which manager a command asks, and as whom.
+#[derive(Args, Clone, Default)]
+#[command(next_help_heading = "Which manager, and how its answers are printed")]
+pub struct Client {
+    /// URLs of managers, separated by commas; the next is tried when one does not answer [default: http://127.0.0.1:9897]
+    #[arg(
+        long,
+        global = true,
+        env = "KRAKEND_CM_SERVER",
+        value_delimiter = ',',
+        value_name = "URL"
+    )]
+    pub server: Vec<String>,
+    /// File with the API token [default: /var/lib/krakend-cluster-manager/admin-token]
+    #[arg(
+        long,
+        global = true,
+        env = "KRAKEND_CM_TOKEN_FILE",
+        value_name = "FILE"
+    )]
+    pub token_file: Option<PathBuf>,
+    /// File with the authorities that certify the managers' HTTPS [default: those that this machine trusts]
+    #[arg(long, global = true, env = "KRAKEND_CM_CA_FILE", value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
+    /// Profile to use, of those in the file --config [default: the one that it calls `current`]
+    #[arg(long, global = true, env = "KRAKEND_CM_PROFILE", value_name = "NAME")]
+    pub profile: Option<String>,
+    /// File with the profiles [default: ~/.config/krakend-cm/config.yml]
+    #[arg(long, global = true, env = "KRAKEND_CM_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// How answers are printed
+    #[arg(
+        short,
+        long,
+        global = true,
+        env = "KRAKEND_CM_OUTPUT",
+        default_value = "table"
+    )]
+    pub output: Output,
+    #[arg(skip)]
+    pub flags: Flags,
+    /// From the environment.
+    #[arg(skip)]
+    pub token: Option<String>,
+}
+
+impl Client {
+    /// Adds what clap does not fill in: which values came as flags, and the token in the environment.
+    pub fn complete(&mut self, matches: &ArgMatches) {
+        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        self.flags = Flags {
+            server: is_flag("server"),
+            token_file: is_flag("token_file"),
+            ca_file: is_flag("ca_file"),
+            profile: is_flag("profile"),
+        };
+        let token = std::env::var("KRAKEND_CM_TOKEN").ok();
+        self.token = token.filter(|it| !it.trim().is_empty());
+    }
+}

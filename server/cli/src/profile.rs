@@ -1,0 +1,219 @@
+//! Where commands find their manager and token: what flags say, a profile's name among them, then the environment, then the
+//! profile that `~/.config/krakend-cm/config.yml` calls `current`.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, bail};
+use krakend_settings::{list, read_text, texts};
+use serde::Deserialize;
+
+use super::{Client, hint::hint};
+
+const DEFAULT_SERVER: &str = "http://127.0.0.1:9897";
+
+/// The file.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct File {
+    /// The profile that is used when none is named.
+    current: Option<String>,
+    profiles: BTreeMap<String, Profile>,
+}
+
+/// One group of managers, and how to ask them.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct Profile {
+    #[serde(deserialize_with = "texts")]
+    servers: Option<Vec<String>>,
+    token_file: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
+}
+
+/// What holds for one call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    pub servers: Vec<String>,
+    pub token: Option<Token>,
+    pub ca_file: Option<PathBuf>,
+}
+
+/// The API token, or the file that has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Token {
+    Text(String),
+    File(PathBuf),
+}
+
+/// Which options of a [`Client`] were flags; the others that are there come from the environment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Flags {
+    pub server: bool,
+    pub token_file: bool,
+    pub ca_file: bool,
+    pub profile: bool,
+}
+
+impl Target {
+    /// Reads the profile file where it is there or was named.
+    pub fn of(options: &Client) -> anyhow::Result<Self> {
+        let (path, named) = match (&options.config, default_file()) {
+            (Some(path), _) => (path.clone(), true),
+            (None, Some(path)) => (path, false),
+            (None, None) => return Self::resolve(options, File::default(), None),
+        };
+        let text = match read_text(&path) {
+            Ok(text) => text,
+            Err(error) if !named && error.kind() == std::io::ErrorKind::NotFound => String::new(),
+            Err(error) => {
+                return Err(error).with_context(|| format!("reading {}", path.display()));
+            }
+        };
+        let file: File = match text.trim().is_empty() {
+            true => File::default(),
+            false => serde_yaml_ng::from_str(&text).with_context(|| {
+                format!(
+                    "{} is wrong; write `profiles:`, below it a name, below that `servers: [URL]`, `token_file: FILE`, `ca_file: FILE`",
+                    path.display()
+                )
+            })?,
+        };
+        Self::resolve(options, file, Some(&path))
+    }
+
+    fn resolve(options: &Client, mut file: File, path: Option<&Path>) -> anyhow::Result<Self> {
+        let name = options.profile.clone().or(file.current.take());
+        let profile = match name {
+            None => Profile::default(),
+            Some(name) => match file.profiles.remove(&name) {
+                Some(profile) => profile,
+                None => {
+                    let known = file.profiles.keys().map(String::as_str);
+                    let hint = hint(&name, known.collect::<Vec<_>>());
+                    let path = path.map_or_else(String::new, |path| path.display().to_string());
+                    bail!("there is no profile {name:?} in {path}{hint}");
+                }
+            },
+        };
+        let beside = |file: PathBuf| match path.and_then(Path::parent) {
+            Some(dir) => dir.join(from_home(file)),
+            None => file,
+        };
+        let flags = options.flags;
+        let some = |servers: &[String]| Some(list(servers)).filter(|it| !it.is_empty());
+        let given = (some(&options.server), flags.server);
+        let own = some(&profile.servers.unwrap_or_default());
+        let servers = first(given, (own, flags.profile));
+        let token = options.token.clone().filter(|_| !flags.token_file);
+        let token = token.map(Token::Text);
+        let token = token.or_else(|| options.token_file.clone().map(Token::File));
+        let own = profile.token_file.map(|file| Token::File(beside(file)));
+        let ca_file = (options.ca_file.clone(), flags.ca_file);
+        Ok(Self {
+            servers: servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]),
+            token: first((token, flags.token_file), (own, flags.profile)),
+            ca_file: first(ca_file, (profile.ca_file.map(beside), flags.profile)),
+        })
+    }
+}
+
+/// What was given, and what the profile says; only a profile that a flag names goes before the environment.
+fn first<T>((given, is_flag): (Option<T>, bool), (own, is_named): (Option<T>, bool)) -> Option<T> {
+    match is_named && !is_flag {
+        true => own.or(given),
+        false => given.or(own),
+    }
+}
+
+fn from_home(path: PathBuf) -> PathBuf {
+    match (path.strip_prefix("~"), home()) {
+        (Ok(rest), Some(home)) => home.join(rest),
+        _ => path,
+    }
+}
+
+fn home() -> Option<PathBuf> {
+    std::env::var_os("HOME").map(PathBuf::from)
+}
+
+fn default_file() -> Option<PathBuf> {
+    let config = std::env::var_os("XDG_CONFIG_HOME")
+        .filter(|dir| !dir.is_empty())
+        .map(PathBuf::from)
+        .or_else(|| home().map(|home| home.join(".config")))?;
+    Some(config.join("krakend-cm/config.yml"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "current: prod\nprofiles:\n  prod:\n    servers: [https://a:9897, https://b:9897]\n    token_file: prod.token\n  lab:\n    servers: [http://lab:9897]\n";
+
+    fn options(profile: Option<&str>, server: &[&str]) -> (tempfile::TempDir, Client) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("config.yml");
+        std::fs::write(&path, FILE).expect("written");
+        let client = Client {
+            server: server.iter().map(|it| (*it).to_owned()).collect(),
+            profile: profile.map(str::to_owned),
+            config: Some(path),
+            ..Client::default()
+        };
+        (dir, client)
+    }
+
+    #[test]
+    fn a_flag_wins_over_the_profile_and_the_profile_over_the_default() {
+        let (dir, client) = options(None, &[]);
+        let target = Target::of(&client).expect("read");
+        assert_eq!(target.servers, ["https://a:9897", "https://b:9897"]);
+        let token = Token::File(dir.path().join("prod.token"));
+        assert_eq!(target.token, Some(token));
+        let (_dir, client) = options(Some("lab"), &[]);
+        let target = Target::of(&client).expect("read");
+        assert_eq!(target.servers, ["http://lab:9897"]);
+        let (_dir, client) = options(Some("lab"), &["http://x:1"]);
+        assert_eq!(Target::of(&client).expect("read").servers, ["http://x:1"]);
+    }
+
+    #[test]
+    fn flags_win_over_the_environment_and_that_over_the_current_profile() {
+        let (dir, mut client) = options(Some("prod"), &["http://production:1"]);
+        client.token = Some("of production".into());
+        let target = Target::of(&client).expect("read");
+        assert_eq!(target.servers, ["http://production:1"]);
+        assert_eq!(target.token, Some(Token::Text("of production".into())));
+
+        client.flags.profile = true;
+        let target = Target::of(&client).expect("read");
+        assert_eq!(target.servers, ["https://a:9897", "https://b:9897"]);
+        let file = dir.path().join("prod.token");
+        assert_eq!(target.token, Some(Token::File(file)));
+
+        client.flags.server = true;
+        client.flags.token_file = true;
+        client.token_file = Some("mine".into());
+        let target = Target::of(&client).expect("read");
+        assert_eq!(target.servers, ["http://production:1"]);
+        assert_eq!(target.token, Some(Token::File("mine".into())));
+    }
+
+    #[test]
+    fn a_profile_that_is_not_there_and_a_file_that_is_wrong_are_named() {
+        let (_dir, client) = options(Some("prdo"), &[]);
+        let text = Target::of(&client).expect_err("unknown").to_string();
+        assert!(text.contains("did you mean prod?"), "{text}");
+        let (_dir, client) = options(None, &[]);
+        let path = client.config.clone().expect("named");
+        std::fs::write(&path, "profils: {}").expect("written");
+        let text = format!("{:#}", Target::of(&client).expect_err("wrong"));
+        assert!(
+            text.contains("profils") && text.contains("config.yml"),
+            "{text}"
+        );
+    }
+}

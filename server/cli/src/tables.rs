@@ -1,0 +1,298 @@
+use krakend_api as api;
+
+use super::table::Table;
+
+pub fn table(head: &[&str]) -> Table {
+    Table::new(head)
+}
+
+/// `1 node`, `2 nodes`.
+pub fn plural(count: u32, what: &str) -> String {
+    match count {
+        1 => format!("1 {what}"),
+        n => format!("{n} {what}s"),
+    }
+}
+
+/// A line for each kind of finding; an older manager tells of places alone.
+pub fn findings(findings: &[api::Finding], summary: &[api::FindingSummary]) -> Vec<String> {
+    if summary.is_empty() {
+        return findings.iter().map(finding).collect();
+    }
+    let line = |kind: &api::FindingSummary| {
+        let more = match kind.count {
+            0 | 1 => String::new(),
+            2 => " (and in 1 more place)".into(),
+            count => format!(" (and in {} more places)", count - 1),
+        };
+        format!("{}{more}", finding(&kind.first))
+    };
+    summary.iter().map(line).collect()
+}
+
+fn finding(finding: &api::Finding) -> String {
+    format!(
+        "{} line {}, column {}: {}",
+        finding.severity, finding.line, finding.column, finding.message
+    )
+}
+
+pub fn word<T: serde::Serialize>(value: T) -> String {
+    let value = serde_json::to_value(value).unwrap_or_default();
+    value.as_str().unwrap_or_default().into()
+}
+
+pub fn or_dash<T: ToString>(value: Option<T>) -> String {
+    value.map_or_else(|| "-".into(), |value| value.to_string())
+}
+
+pub fn one_decimal(value: Option<f64>) -> String {
+    value.map_or_else(|| "no data".into(), |value| format!("{value:.1}"))
+}
+
+/// `4.6 ms`, or `no data`.
+pub fn ms(value: Option<f64>) -> String {
+    value.map_or_else(|| "no data".into(), |value| format!("{value:.1} ms"))
+}
+
+/// In units of 1,000, as networks count.
+pub fn bytes(count: u64) -> String {
+    let units = ["B", "kB", "MB", "GB", "TB"];
+    let mut value = count as f64;
+    let mut unit = units[0];
+    for next in &units[1..] {
+        if value < 999.95 {
+            break;
+        }
+        (value, unit) = (value / 1_000.0, next);
+    }
+    match unit {
+        "B" => format!("{count} B"),
+        _ => format!("{value:.1} {unit}"),
+    }
+}
+
+pub fn managers(list: &api::ManagerList) -> String {
+    let mut table = table(&[
+        "name",
+        "role",
+        "behind",
+        "lag ms",
+        "fsync p99 ms",
+        "heard ms ago",
+        "managers",
+        "nodes",
+        "http",
+        "id",
+    ]);
+    for manager in &list.managers {
+        table.add_row([
+            manager.name.clone(),
+            word(manager.role),
+            or_dash(manager.behind),
+            or_dash(manager.lag_ms),
+            or_dash(manager.fsync_p99_ms),
+            or_dash(manager.heard_ms),
+            manager.raft_address.clone(),
+            manager.node_address.clone(),
+            manager.http_address.clone(),
+            manager.id.clone(),
+        ]);
+    }
+    table.to_string()
+}
+
+pub fn fleets(list: &api::FleetList) -> String {
+    let mut table = table(&["fleet", "nodes", "version", "digest"]);
+    for fleet in &list.fleets {
+        table.add_row([
+            fleet.name.clone(),
+            fleet.nodes.to_string(),
+            or_dash(fleet.version),
+            or_dash(fleet.digest.clone()),
+        ]);
+    }
+    table.to_string()
+}
+
+pub fn versions(list: &api::VersionList) -> String {
+    if list.versions.is_empty() {
+        return "no versions; `config publish FILE` makes one".into();
+    }
+    let mut table = table(&["version", "published", "by", "message", "bytes", "digest"]);
+    for version in &list.versions {
+        table.add_row([
+            format!("v{}", version.number),
+            version.published_at.clone(),
+            version.author.clone(),
+            version.message.clone(),
+            match version.pruned {
+                true => format!("{} (dropped)", version.size_bytes),
+                false => version.size_bytes.to_string(),
+            },
+            version.digest.clone(),
+        ]);
+    }
+    let mut text = table.to_string();
+    if let Some(before) = &list.next_cursor {
+        text.push_str(&format!("\nolder ones: `config list --before {before}`"));
+    }
+    text
+}
+
+pub fn published(published: &api::Published) -> String {
+    let (number, digest) = (published.number, &published.digest);
+    let mut text = match published.unchanged {
+        true => format!("unchanged: v{number} ({digest}) is the newest and has this content"),
+        false => format!(
+            "published v{number} ({digest}) at index {}",
+            published.index
+        ),
+    };
+    for warning in findings(&published.warnings, &published.summary) {
+        text.push('\n');
+        text.push_str(&warning);
+    }
+    text
+}
+
+pub fn license(license: &api::License) -> String {
+    let over = match license.over_by {
+        0 => String::new(),
+        n => format!(": over by {n}; nobody is unseated, nobody new is let in"),
+    };
+    let left = license.days_left.map_or(String::new(), |days| match days {
+        0.. => format!(" ({days} days left)"),
+        _ => format!(" ({} days ago)", days.unsigned_abs()),
+    });
+    let seats = format!(
+        "{} of {} in use{over}",
+        license.seats_used, license.max_nodes
+    );
+    let state = match &license.subscriber {
+        Some(_) => word(license.state),
+        None => format!("{}: no licence is installed", word(license.state)),
+    };
+    let expires = license.expires_at.as_ref();
+    let then = license.subscriber.as_ref();
+    let features = Some(license.features.join(", "));
+    let rows = [
+        ("State", Some(state)),
+        ("Subscriber", license.subscriber.clone()),
+        ("Level", Some(license.level.clone())),
+        ("Seats", Some(seats)),
+        ("Valid from", license.not_before.clone()),
+        ("Expires", expires.map(|at| format!("{at}{left}"))),
+        ("Grace ends", license.grace_ends_at.clone()),
+        ("Then", then.map(|_| plural(license.free_max_nodes, "node"))),
+        ("Features", features.filter(|it| !it.is_empty())),
+        ("For group", license.group.clone()),
+    ];
+    let told = rows
+        .into_iter()
+        .filter_map(|(name, text)| Some(format!("{name:<12}{}", text?)));
+    let mut lines: Vec<_> = told.collect();
+    for check in &license.checks {
+        let found = check.problem.as_deref().unwrap_or("verifies it");
+        lines.push(format!("{:<12}{found} ({})", check.manager, check.at));
+    }
+    lines.join("\n")
+}
+
+pub fn events(list: &api::EventList) -> String {
+    let mut table = table(&["time", "index", "what"]);
+    for event in list.events.iter().rev() {
+        table.add_row([
+            event.time.clone(),
+            event.index.to_string(),
+            event.message.clone(),
+        ]);
+    }
+    table.to_string()
+}
+
+/// All of it in one line.
+fn sums(statistics: &api::Statistics) -> String {
+    let (totals, latency) = (&statistics.totals, &statistics.latency);
+    if totals.requests == 0 {
+        return "no requests in this time".into();
+    }
+    let share = 100.0 * totals.status_5xx as f64 / totals.requests.max(1) as f64;
+    format!(
+        "{} requests, {share:.2} % failed (5xx), {} sent; p50 {}, p90 {}, p99 {}, p99.9 {}",
+        totals.requests,
+        bytes(totals.bytes_sent),
+        ms(latency.p50_ms),
+        ms(latency.p90_ms),
+        ms(latency.p99_ms),
+        ms(latency.p999_ms),
+    )
+}
+
+pub fn statistics(statistics: &api::Statistics) -> String {
+    let mut endpoints = table(&[
+        "endpoint", "method", "requests", "4xx", "5xx", "p50 ms", "p99 ms", "sent",
+    ]);
+    for row in &statistics.endpoints {
+        endpoints.add_row([
+            row.endpoint.clone(),
+            row.method.clone(),
+            row.totals.requests.to_string(),
+            row.totals.status_4xx.to_string(),
+            row.totals.status_5xx.to_string(),
+            one_decimal(row.latency.p50_ms),
+            one_decimal(row.latency.p99_ms),
+            bytes(row.totals.bytes_sent),
+        ]);
+    }
+    let mut backends = table(&["backend", "calls", "errors", "timed out", "p99 ms"]);
+    for row in &statistics.backends {
+        backends.add_row([
+            format!("{}{}", row.host, row.url_pattern),
+            row.calls.to_string(),
+            row.errors.to_string(),
+            counted(row.timeouts),
+            one_decimal(row.latency.p99_ms),
+        ]);
+    }
+    let over_time = match statistics.backend_points.as_slice() {
+        [] => String::new(),
+        points => format!("\n\n{}", over_time(points)),
+    };
+    let sums = sums(statistics);
+    if statistics.endpoints.is_empty() && statistics.backends.is_empty() {
+        return sums;
+    }
+    format!("{sums}\n\n{endpoints}\n\n{backends}{over_time}")
+}
+
+fn over_time(points: &[api::BackendPoint]) -> Table {
+    let mut table = table(&["from", "calls", "errors", "timed out", "p50 ms", "p99 ms"]);
+    for point in points {
+        table.add_row([
+            point.start.clone(),
+            point.calls.to_string(),
+            point.errors.to_string(),
+            counted(point.timeouts),
+            one_decimal(point.latency.p50_ms),
+            one_decimal(point.latency.p99_ms),
+        ]);
+    }
+    table
+}
+
+fn counted(timeouts: Option<u64>) -> String {
+    timeouts.map_or_else(|| "no data".into(), |count| count.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::bytes;
+
+    #[test]
+    fn bytes_are_told_in_the_unit_that_keeps_them_short() {
+        let told = [0, 999, 1_000, 999_949, 999_950, 7_260_000_000].map(bytes);
+        let short = ["0 B", "999 B", "1.0 kB", "999.9 kB", "1.0 MB", "7.3 GB"];
+        assert_eq!(told, short);
+    }
+}

@@ -1,0 +1,224 @@
+//! `token …`: tokens for people and programs, and those by which nodes and managers join.
+
+use anyhow::bail;
+use clap::Subcommand;
+use krakend_api as api;
+use krakend_settings::parse_duration;
+use serde_json::{Value, json};
+
+use super::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::{delete, encode},
+    hint::hint,
+    table::{Cell, Paint, Table},
+    tables::{or_dash, word},
+    watch::Watch,
+};
+
+#[derive(Subcommand)]
+pub enum Token {
+    /// Make an API token; it is printed this once
+    Create {
+        /// Whose it is, or what for: the audit trail tells it
+        name: String,
+        /// What it allows: to read; to publish and manage nodes, too; or everything
+        #[arg(long, default_value = "viewer", value_parser = ["viewer", "operator", "admin"])]
+        role: String,
+        /// How long it is valid, for instance 24h or 30d [default: until revoked]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        ttl: Option<u64>,
+        /// It may change these fleets only, for instance shop,blog [default: all]
+        #[arg(long, value_delimiter = ',', value_name = "FLEET")]
+        fleets: Vec<String>,
+        /// Requests that each manager takes from it in a second [default: no limit]
+        #[arg(long, value_name = "N")]
+        requests_per_s: Option<u32>,
+        /// Requests that each manager works on for it at a time [default: no limit]
+        #[arg(long, value_name = "N")]
+        concurrent: Option<u32>,
+    },
+    /// Make a join token for nodes and print it: `… > /etc/krakend/join-token`
+    CreateJoin {
+        /// Fleet that the nodes join
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// How long nodes may join with it, for instance 1h or 7d
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+        ttl: u64,
+        /// How many nodes may join with it
+        #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+        uses: u32,
+    },
+    /// API tokens: whose they are, what they allow, and until when; never their texts
+    List(Watch),
+    /// Join tokens: who made them, for what, and whether they can be used; never their texts
+    ListJoin(Watch),
+    /// Revoke an API or join token
+    Revoke {
+        /// Id from `token list` or `token list-join`, or the name that one API token alone has
+        #[arg(value_name = "TOKEN")]
+        token: String,
+    },
+}
+
+impl Token {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        match self {
+            Self::Create {
+                name,
+                role,
+                ttl,
+                fleets,
+                requests_per_s,
+                concurrent,
+            } => {
+                let body = json!({
+                    "name": name, "role": role, "ttl_s": ttl, "fleets": fleets,
+                    "requests_per_s": requests_per_s, "concurrent": concurrent,
+                });
+                let made = client.ask(Ask::post("/v1/tokens", &body)).await?;
+                let made: Value = serde_json::from_slice(&made)?;
+                krakend_settings::hide_output();
+                output.print(&made, |made| text(&made["token"]))
+            }
+            Self::CreateJoin { fleet, ttl, uses } => {
+                let body = json!({ "fleet": fleet, "ttl_s": ttl, "max_uses": uses });
+                let made = client.ask(Ask::post("/v1/join-tokens", &body)).await?;
+                let made: api::NewJoinToken = serde_json::from_slice(&made)?;
+                krakend_settings::hide_output();
+                output.print(&made, |made| made.token.clone())
+            }
+            Self::List(watch) => {
+                watch
+                    .show(output, || async {
+                        let list = all(client, "/v1/tokens", "tokens").await?;
+                        output.text(&list, api_tokens)
+                    })
+                    .await
+            }
+            Self::ListJoin(watch) => {
+                watch
+                    .show(output, || async {
+                        let list = all(client, "/v1/join-tokens", "join_tokens").await?;
+                        let list: api::JoinTokenList = serde_json::from_value(list)?;
+                        output.text(&list, join_tokens)
+                    })
+                    .await
+            }
+            Self::Revoke { token } => {
+                let id = match token.parse::<uuid::Uuid>() {
+                    Ok(_) => token.clone(),
+                    Err(_) => named(&all(client, "/v1/tokens", "tokens").await?, &token)?,
+                };
+                delete(client, &format!("/v1/tokens/{}", encode(&id))).await?;
+                output.done("revoke-token", &id, &format!("{token} is revoked"))
+            }
+        }
+    }
+}
+
+/// A list with all its pages.
+async fn all(client: &ApiClient, path: &str, key: &str) -> anyhow::Result<Value> {
+    let mut list: Value = client.get(path).await?;
+    while let Some(cursor) = list["next_cursor"].as_str() {
+        let path = format!("{path}?cursor={}", encode(cursor));
+        let mut page: Value = client.get(&path).await?;
+        list["next_cursor"] = page["next_cursor"].take();
+        if let (Some(all), Some(more)) = (list[key].as_array_mut(), page[key].as_array_mut()) {
+            all.append(more);
+        }
+    }
+    Ok(list)
+}
+
+/// The id of the only API token of that name.
+fn named(list: &Value, name: &str) -> anyhow::Result<String> {
+    let tokens = || list["tokens"].as_array().into_iter().flatten();
+    let found: Vec<_> = tokens().filter(|token| token["name"] == name).collect();
+    match found.as_slice() {
+        [one] => Ok(text(&one["id"])),
+        [] => {
+            let names: Vec<_> = tokens().filter_map(|it| it["name"].as_str()).collect();
+            bail!(
+                "there is no API token {name}{}; join tokens go by their ids, see `token list-join`",
+                hint(name, names)
+            )
+        }
+        several => bail!(
+            "{} API tokens are called {name}: name one by its id, see `token list`",
+            several.len()
+        ),
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or("-").to_owned()
+}
+
+fn api_tokens(list: &Value) -> String {
+    let mut table = Table::new(&["name", "role", "changes", "expires", "created by", "id"]);
+    for token in list["tokens"].as_array().into_iter().flatten() {
+        let fleets = token["fleets"].as_array().into_iter().flatten();
+        let fleets: Vec<_> = fleets.filter_map(Value::as_str).collect();
+        table.add_row([
+            text(&token["name"]),
+            text(&token["role"]),
+            match fleets.is_empty() {
+                true => "all fleets".into(),
+                false => fleets.join(" "),
+            },
+            text(&token["expires_at"]),
+            text(&token["created_by"]),
+            text(&token["id"]),
+        ]);
+    }
+    table.to_string()
+}
+
+fn join_tokens(list: &api::JoinTokenList) -> String {
+    if list.join_tokens.is_empty() {
+        return "no join tokens; `token create-join` makes one".into();
+    }
+    let mut table = Table::new(&[
+        "for",
+        "fleet",
+        "uses left",
+        "until",
+        "created by",
+        "created",
+        "id",
+    ]);
+    for token in &list.join_tokens {
+        // One that can be used is what a leak is about.
+        let paint = token.usable.then_some(Paint::Good);
+        table.add_row::<Cell>([
+            word(token.role).into(),
+            or_dash(token.fleet.clone()).into(),
+            format!("{} of {}", token.uses_left, token.max_uses).into(),
+            match token.usable || token.uses_left == 0 {
+                true => Cell::painted(token.expires_at.clone(), paint),
+                false => format!("{} (expired)", token.expires_at).into(),
+            },
+            token.created_by.as_str().into(),
+            or_dash(token.created_at.clone()).into(),
+            token.id.as_str().into(),
+        ]);
+    }
+    table.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_goes_by_its_name_while_no_other_has_it() {
+        let token = |name: &str, id: &str| json!({ "name": name, "id": id });
+        let list = json!({ "tokens": [token("ci", "1"), token("bob", "2"), token("bob", "3")] });
+        assert_eq!(named(&list, "ci").expect("one"), "1");
+        let error = |name| named(&list, name).expect_err("not one").to_string();
+        assert!(error("bob").starts_with("2 API tokens are called bob"));
+        assert!(error("cii").contains("did you mean ci?"));
+    }
+}

@@ -1,0 +1,264 @@
+//! Puts a manager together and runs it. Each part gets what it needs here; none of them knows the whole.
+
+mod check;
+mod ports;
+mod relayed;
+mod secrets;
+
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use anyhow::Context;
+use krakend_gossip::{Gossip, Locator};
+use krakend_proto::{guests::raise_open_files, tls::LiveTls};
+use krakend_raft::{GroupConfig, GroupHandle, OpenError, PeerVerify, Timers, check_level};
+use tokio::{net::TcpListener, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    advertise, backups, clock,
+    control::{self, Control},
+    data_dir, dns,
+    epoch::NewestObeyed,
+    exit::{DamagedFiles, StartAgain, WrongSettings},
+    gossip,
+    http::{self, Api},
+    influx, join,
+    licensing::{self, Licensing, Verifier},
+    limits::Limits,
+    measure::{self, Measure},
+    nodes::{self, NodePort, Sessions},
+    settings::{Settings, TimersProfile},
+    trust::{self, CertifiedRole, role_of},
+    watch::{self, Watch},
+};
+pub use check::check_files;
+use ports::Ports;
+
+/// Handing over, and writing what is left.
+const CLOSE_WITHIN: Duration = Duration::from_secs(15);
+
+/// A manager that is ready to run.
+pub(crate) struct App {
+    pub api: Arc<Api>,
+    pub control: Arc<Control>,
+    nodes: Arc<NodePort>,
+    group: GroupHandle,
+    gossip: Gossip,
+    locator: Locator,
+    stop: CancellationToken,
+}
+
+/// Runs a manager until a signal ends it or something it cannot live without breaks.
+pub async fn run(settings: Settings) -> anyhow::Result<()> {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    raise_open_files();
+    data_dir::keep_private(&settings.data_dir);
+    let settings = join::prepare(settings).await?;
+    let (app, ports) = open(settings).await?;
+    let mut tasks = start(&app, ports);
+    announce(&app.api.settings, &app.group);
+    let ended = wait(&app, &mut tasks).await;
+    shut_down(app, tasks).await;
+    ended
+}
+
+fn start(app: &App, ports: Ports) -> JoinSet<anyhow::Result<()>> {
+    let api = &app.api;
+    let settings = || api.settings.clone();
+    let group = || app.group.clone();
+    let gossip = || app.gossip.clone();
+    let stop = || app.stop.clone();
+    // It ends with the group, whose own reason is the one to report.
+    tokio::spawn(watch::run(api.watch.clone(), group(), stop()));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(serve_managers(group(), ports.managers, stop()));
+    tasks.spawn(nodes::serve(app.nodes.clone(), ports.nodes));
+    tasks.spawn(http::serve(api.clone(), ports.http));
+    if let Some(listeners) = ports.dns {
+        tasks.spawn(dns::serve(group(), listeners, stop()));
+    }
+    tasks.spawn(control::run(app.control.clone()));
+    tasks.spawn(control::stay_reachable(app.control.clone()));
+    let locator = app.locator.clone();
+    tasks.spawn(gossip::keep_address(
+        settings(),
+        group(),
+        gossip(),
+        locator,
+        stop(),
+    ));
+    tasks.spawn(backups::run(settings(), group(), stop()));
+    tasks.spawn(influx::run(api.settings.influx.clone(), group(), stop()));
+    tasks.spawn(trust::keep(api.trust.clone(), group(), gossip(), stop()));
+    tasks.spawn(licensing::run(
+        api.licensing.clone(),
+        api.watch.clone(),
+        stop(),
+    ));
+    tasks.spawn(measure::run(api.measure.clone(), stop()));
+    tasks
+}
+
+/// All parts of a manager, and its ports, which nobody serves yet.
+pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)> {
+    let trust = Arc::new(secrets::open_trust(&settings)?);
+    let verifier = open_verifier(&settings)?;
+    let (ports, socket) = ports::listen(&settings).await?;
+    advertise::settle(&mut settings).await;
+    let settings = Arc::new(settings);
+    let group = open_group(&settings, trust.managers()).await?;
+    check_level(group.look(|state| state.meta().feature_level))?;
+    trust.begin(&group).map_err(WrongSettings)?;
+    let (gossip, locator) = gossip::start(&settings, &trust, &group, socket).await?;
+    let stop = CancellationToken::new();
+    let sessions = Arc::new(Sessions::default());
+    let watch = Arc::new(Watch::default());
+    let has_admin_token = Arc::new(AtomicBool::new(false));
+    let nodes = Arc::new(NodePort {
+        settings: settings.clone(),
+        group: group.clone(),
+        trust: trust.clone(),
+        sessions: sessions.clone(),
+        watch: watch.clone(),
+        newest_obeyed: NewestObeyed::default(),
+        joining: Limits::default(),
+        stop: stop.clone(),
+    });
+    let control = Arc::new(Control {
+        settings: settings.clone(),
+        group: group.clone(),
+        gossip: gossip.clone(),
+        trust: trust.clone(),
+        sessions: sessions.clone(),
+        has_admin_token: has_admin_token.clone(),
+        stop: stop.clone(),
+    });
+    let licensing = Arc::new(Licensing {
+        name: settings.name.clone(),
+        group: group.clone(),
+        trust: trust.clone(),
+        verifier,
+    });
+    let measure = Arc::new(Measure::new(&group, &gossip, &trust, &sessions));
+    let api = Arc::new(Api {
+        settings,
+        group: group.clone(),
+        gossip: gossip.clone(),
+        trust,
+        nodes: nodes.clone(),
+        licensing,
+        measure,
+        watch,
+        has_admin_token,
+        shared: http::Shared::default(),
+        stop: stop.clone(),
+    });
+    relayed::answer_with(&api);
+    let app = App {
+        api,
+        control,
+        nodes,
+        group,
+        gossip,
+        locator,
+        stop,
+    };
+    Ok((app, ports))
+}
+
+fn announce(settings: &Settings, group: &GroupHandle) {
+    tracing::info!(
+        "manager {} ({}) listens: web and API {}://{}, nodes {}, managers {}",
+        settings.name,
+        group.identity().manager_id,
+        settings.https.scheme(),
+        settings.listen_http,
+        settings.listen_nodes,
+        settings.listen_managers
+    );
+    if !settings.https.is_on() && !http::is_loopback(&settings.listen_http) {
+        tracing::warn!(
+            "the web interface and API on {} speak plain HTTP beyond this machine: tokens can be read on the way; set `https: auto` or `https_certificate_file`, put TLS in front, or listen on loopback",
+            settings.listen_http
+        );
+    }
+}
+
+fn open_verifier(settings: &Settings) -> anyhow::Result<Verifier> {
+    let opened = Verifier::open(settings.license_key_file.clone());
+    opened.map_err(|error| WrongSettings(format!("license_key_file: {error}")).into())
+}
+
+async fn open_group(settings: &Settings, tls: LiveTls) -> anyhow::Result<GroupHandle> {
+    let mut config = GroupConfig::new(settings.data_dir.clone(), settings.manager_node());
+    config.timers = match settings.timers {
+        TimersProfile::Lan => Timers::lan(),
+        TimersProfile::Wan => Timers::wan(),
+    };
+    config.peers.clone_from(&settings.peers);
+    config.disk.reserve_bytes = settings.disk_reserve_bytes;
+    config.snapshots = settings.snapshots;
+    let opened = GroupHandle::open(config, Some(tls), clock::now_ms).await;
+    opened.map_err(|error| match error {
+        OpenError::DamagedAlone(_) | OpenError::StateLost { .. } => {
+            DamagedFiles(error.to_string()).into()
+        }
+        error => error.into(),
+    })
+}
+
+/// Serves the port for the other managers until the manager stops. Only the role `manager` is let in.
+async fn serve_managers(
+    group: GroupHandle,
+    listener: TcpListener,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let verify: PeerVerify = Arc::new(|leaf: &[u8]| match role_of(leaf)? {
+        CertifiedRole::Manager(_) => Ok(()),
+        CertifiedRole::Node(id, _) => Err(format!(
+            "node {id} may not speak to the manager port: only managers may"
+        )),
+    });
+    group
+        .serve(listener, Some(verify), stop.cancelled_owned())
+        .await
+        .context("the manager port failed")
+}
+
+async fn wait(app: &App, tasks: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+        () = app.group.wants_rebuild() => {
+            tracing::warn!("this manager's state differs from the others': it starts again to rebuild it");
+            Err(StartAgain.into())
+        }
+        reason = app.group.fatal() => {
+            anyhow::bail!("the Raft group member stopped: {reason}; restart it, its data directory says more")
+        }
+        ended = tasks.join_next() => match ended {
+            Some(Ok(Ok(()))) | None => anyhow::bail!("a part of the manager ended by itself"),
+            Some(Ok(Err(error))) => Err(error),
+            Some(Err(error)) => Err(error.into()),
+        },
+    }
+}
+
+async fn shut_down(app: App, mut tasks: JoinSet<anyhow::Result<()>>) {
+    tracing::info!("stopping: handing leadership over first if this manager leads");
+    // A disk that does not answer must not keep the process from ending.
+    let closed = tokio::time::timeout(CLOSE_WITHIN, app.group.shutdown()).await;
+    if closed.is_err() {
+        tracing::error!("the group member did not stop within {CLOSE_WITHIN:?}");
+    }
+    app.stop.cancel();
+    app.gossip.clone().leave(Duration::from_millis(500)).await;
+    let drained = async { while tasks.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(Duration::from_secs(3), drained).await;
+}

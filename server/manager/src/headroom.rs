@@ -1,0 +1,134 @@
+//! Room on a disk for what is written beside the group's log.
+
+use std::{
+    io::{self, Write},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use krakend_storage::DiskSpace;
+
+const MIB: u64 = 1024 * 1024;
+/// How much is written between two looks at the disk's room.
+const LOOK_EVERY_BYTES: u64 = 4 * MIB;
+
+/// What a backup may take where the log is written, too: a manager whose log finds no room ends.
+pub struct Headroom {
+    dir: PathBuf,
+    /// What stays free.
+    kept_bytes: u64,
+}
+
+impl Headroom {
+    /// The reserve stays free, below which a leader takes no writes. Of a disk that has less a small backup can be had, too.
+    pub fn look(dir: PathBuf, reserve_bytes: Option<u64>) -> io::Result<Self> {
+        let space = DiskSpace::of(&dir)?;
+        let reserve = reserve_bytes.unwrap_or_else(|| space.default_reserve());
+        Ok(Self {
+            dir,
+            kept_bytes: reserve.min(space.available / 10 * 9),
+        })
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The same for a directory that may lie on another disk: `None` where it does.
+    pub fn beside(
+        data_dir: &Path,
+        dir: &Path,
+        reserve_bytes: Option<u64>,
+    ) -> io::Result<Option<Self>> {
+        let device = |path: &Path| std::fs::metadata(path).map(|it| it.dev());
+        match device(data_dir)? == device(dir)? {
+            true => Self::look(dir.into(), reserve_bytes).map(Some),
+            false => Ok(None),
+        }
+    }
+
+    pub fn check(&self, bytes: u64) -> io::Result<()> {
+        let available = DiskSpace::of(&self.dir)?.available;
+        if available >= self.kept_bytes.saturating_add(bytes) {
+            return Ok(());
+        }
+        let text = format!(
+            "it takes {} MiB more, and of the {} MiB available in {} the last {} are kept for the group's log",
+            bytes.div_ceil(MIB),
+            available / MIB,
+            self.dir.display(),
+            self.kept_bytes / MIB
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, text))
+    }
+}
+
+/// Looks at the room again and again: the size is a guess beforehand, and others write, too.
+pub struct Careful<W> {
+    file: W,
+    room: Option<Headroom>,
+    unlooked: u64,
+}
+
+impl<W> Careful<W> {
+    /// Without a room it only writes: what another disk has is not the log's.
+    pub fn new(file: W, room: Option<Headroom>) -> Self {
+        Self {
+            file,
+            room,
+            unlooked: 0,
+        }
+    }
+
+    pub fn into_file(self) -> W {
+        self.file
+    }
+}
+
+impl<W: Write> Write for Careful<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(room) = &self.room
+            && self.unlooked >= LOOK_EVERY_BYTES
+        {
+            room.check(LOOK_EVERY_BYTES)?;
+            self.unlooked = 0;
+        }
+        let written = self.file.write(bytes)?;
+        self.unlooked += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_ends_before_the_disk_is_full() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let look = |reserve| Headroom::look(dir.path().into(), Some(reserve)).expect("a disk");
+        let available = DiskSpace::of(dir.path()).expect("a disk").available;
+        look(0).check(1).expect("there is room");
+        look(u64::MAX).check(1).expect("a small one is had anyway");
+        let refused = look(u64::MAX).check(available / 2).expect_err("no room");
+        assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
+        let told = refused.to_string();
+        assert!(told.contains(&dir.path().display().to_string()), "{told}");
+
+        // The guess was too low: it ends at the next look.
+        let room = Headroom {
+            dir: dir.path().into(),
+            kept_bytes: u64::MAX,
+        };
+        let file = tempfile::tempfile_in(dir.path()).expect("a file");
+        let mut careful = Careful::new(file, Some(room));
+        let pieces = LOOK_EVERY_BYTES as usize / 4096;
+        let piece = vec![0; 4096];
+        let taken = (0..2 * pieces).take_while(|_| careful.write(&piece).is_ok());
+        assert_eq!(taken.count(), pieces);
+    }
+}

@@ -1,0 +1,15 @@
+//! Writes that a manager makes on its own account.
+
+use std::time::{Duration, Instant};
+
+use krakend_domain::Command;
+use krakend_raft::{GroupHandle, ProposeError, Proposed};
+
+pub const PROPOSE_WITHIN: Duration = Duration::from_secs(5);
+
+/// Proposes with the usual deadline.
+pub async fn propose(group: &GroupHandle, command: Command) -> Result<Proposed, ProposeError> {
+    group
+        .propose(command, Instant::now() + PROPOSE_WITHIN)
+        .await
+}

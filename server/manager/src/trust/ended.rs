@@ -1,0 +1,131 @@
+//! Why a token opens nothing: whoever shows it is told.
+
+use std::fmt;
+
+use krakend_domain::{AuditRecord, ClusterState, Digest, Millis, TokenId};
+use sha2::{Digest as _, Sha256};
+
+use super::{Held, Ring};
+use crate::clock::rfc3339;
+
+/// Of the newest revocations so many are looked at: a token's text derives anew for each.
+const REVOKED_LOOKED_AT: usize = 500;
+
+/// What became of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ended {
+    Expired(Millis),
+    Revoked(Millis),
+    /// As far as this state goes: a newer one may know it.
+    Unknown,
+}
+
+impl Ended {
+    /// Of an API token by which nobody is let in.
+    pub fn of(state: &ClusterState, ring: &Ring, sha256: &Digest) -> Self {
+        let mut kept = state.tokens().filter(|token| token.sha256 == *sha256);
+        if let Some(at) = kept.next().and_then(|token| token.expires_ms) {
+            return Self::Expired(at);
+        }
+        let shown = |id: TokenId| {
+            let derives = |held: &Held| {
+                let texts = [held.token_text(id), held.first_token_text(id)];
+                texts.iter().any(|text| digest(text.as_bytes()) == *sha256)
+            };
+            ring.all().any(derives)
+        };
+        // Only the path of the request names the token by its id.
+        let id = |record: &AuditRecord| record.actor.request.rsplit('/').next()?.parse().ok();
+        Self::revoked(state, "revoke-token", |it| id(it).is_some_and(shown))
+    }
+
+    /// Of a join token that the state does not have, by the secret that was shown.
+    pub fn of_join_token(
+        state: &ClusterState,
+        ring: &Ring,
+        (id, secret_sha256): (TokenId, &Digest),
+    ) -> Self {
+        if !ring
+            .all()
+            .any(|held| held.join_token(id).secret_sha256() == *secret_sha256)
+        {
+            return Self::Unknown;
+        }
+        let id = id.to_string();
+        Self::revoked(state, "revoke-join-token", |it| it.subject == id)
+    }
+
+    /// Revoked tokens are gone from the state; the audit trail tells of them.
+    fn revoked(state: &ClusterState, action: &str, is_it: impl Fn(&AuditRecord) -> bool) -> Self {
+        let records = state.audit().rev().filter(|it| it.action == action);
+        let mut newest = records.take(REVOKED_LOOKED_AT);
+        let found = newest.find(|record| is_it(record));
+        found.map_or(Self::Unknown, |record| Self::Revoked(record.time_ms))
+    }
+}
+
+fn digest(bytes: &[u8]) -> Digest {
+    Digest(Sha256::digest(bytes).into())
+}
+
+impl fmt::Display for Ended {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expired(at) => write!(f, "this token ran out at {}", rfc3339(*at)),
+            Self::Revoked(at) => write!(f, "this token was revoked at {}", rfc3339(*at)),
+            Self::Unknown => f.write_str(
+                "the group knows no such token: a part of it is missing, it is another group's, or it ended more than a week ago",
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{
+        AuditActor, AuditVia, Command, FleetName, GatewayKind, JoinRole, JoinTokenRecord,
+        SecretRecord,
+    };
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::{tested::Group, trust::GroupSecret};
+
+    #[test]
+    fn a_revoked_join_token_is_known_by_whoever_has_it_and_by_no_other() {
+        let secret = GroupSecret::parse(&"a".repeat(64), "the test").expect("a secret");
+        let ring = Ring::new(vec![secret], &SecretRecord::default()).expect("a ring");
+        let token = ring.in_use().join_token(Uuid::from_u128(8));
+        let (id, secret_sha256) = (token.id, token.secret_sha256());
+        let mut group = Group::begun(GatewayKind::Embedded);
+        group.apply(Command::CreateJoinToken(JoinTokenRecord {
+            id,
+            fleet: FleetName::default_fleet(),
+            secret_sha256,
+            created_by: "admin".into(),
+            expires_ms: group.now + 1_000,
+            max_uses: 1,
+            uses: 0,
+            role: JoinRole::Node,
+        }));
+        let revoke = Command::RevokeToken {
+            id,
+            by: "admin".into(),
+        };
+        group.apply(Command::Audited {
+            actor: AuditActor {
+                token_id: None,
+                name: "admin".into(),
+                role: None,
+                address: None,
+                via: AuditVia::Api,
+                request: format!("DELETE /v1/tokens/{id}"),
+                action: None,
+            },
+            command: Box::new(revoke),
+        });
+        let ended = |secret| Ended::of_join_token(&group.state, &ring, (id, secret));
+        assert_eq!(ended(&secret_sha256), Ended::Revoked(group.now));
+        assert_eq!(ended(&Digest([1; 32])), Ended::Unknown, "a guess");
+    }
+}

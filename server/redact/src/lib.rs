@@ -1,0 +1,40 @@
+//! What in a configuration, and in texts about one, is a secret. The one rule for everybody who shows them.
+//!
+//! It goes by names, by what secrets look like, and by where they stand. It cannot know a secret that is called `x` and looks like
+//! a word.
+
+mod json;
+mod looks;
+mod names;
+#[cfg(test)]
+mod tests;
+mod text;
+
+pub use json::{hide_in_json, placeholders, push_token};
+pub use names::is_secret_name;
+pub use text::hide_in_text;
+
+/// Gives what stands in the place of a secret.
+pub type Mark<'m> = &'m mut dyn FnMut(&str) -> String;
+
+/// How every placeholder begins, also those of earlier versions.
+pub const PLACEHOLDER_BEGINS: &str = "(hidden";
+const PLACEHOLDER: &str = "(hidden secret";
+
+/// What readers see in the place of a secret; a number tells several apart.
+pub fn placeholder(number: Option<usize>) -> String {
+    match number {
+        Some(number) => format!("{PLACEHOLDER} {number})"),
+        None => format!("{PLACEHOLDER})"),
+    }
+}
+
+/// Whether a text holds such a placeholder, or is one as earlier versions wrote it.
+pub fn is_placeholder(text: &str) -> bool {
+    text.contains(PLACEHOLDER) || text == "(hidden)" || text.starts_with("(hidden, value ")
+}
+
+/// A text for readers who may not see the configuration: names of backends, a gateway's words.
+pub fn without_secrets(text: &str) -> String {
+    text::hide(text, text::Looks::Document, &mut |_| placeholder(None))
+}
