@@ -199,7 +199,10 @@ mod tests {
 
     #[test]
     fn every_action_that_the_state_words_is_known() {
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../domain/src/state/told.rs");
+        let file = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../domain/src/state/summary.rs"
+        );
         let text = std::fs::read_to_string(file).expect("the wording");
         let is_name = |word: &&str| {
             word.contains('-') && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')

@@ -7,7 +7,7 @@ use lines::{draw_series, spread_labels};
 pub use spark::{falls_silent, sparkline};
 
 use super::clock::Zone;
-use super::room;
+use super::label_layout;
 use super::scale::{
     Axis, byte_label, byte_ticks, linear_ticks, log_ticks, tick_label, time_label, time_ticks,
 };
@@ -140,7 +140,7 @@ impl Chart {
     #[must_use]
     pub fn draw(&self, width: f64, height: f64) -> Drawing {
         let labels = self.series.iter().filter(|s| !s.label.is_empty());
-        let labels = labels.map(|s| room::width(&s.label) + 9.0);
+        let labels = labels.map(|s| label_layout::width(&s.label) + 9.0);
         let (top, bottom) = (8.0, (height - 18.0).max(20.0));
         let ends = labels.fold(2.0, f64::max);
         let (above, below) = self.series.split_at(self.above());
@@ -178,7 +178,7 @@ impl Chart {
                     (x.at(t as f64), label)
                 })
                 .filter(|(px, label)| {
-                    let half = room::width(label) / 2.0;
+                    let half = label_layout::width(label) / 2.0;
                     *px >= left + half && *px + half <= width + 3.0
                 })
                 .collect(),
@@ -291,7 +291,7 @@ impl Chart {
         let mut moments: Vec<&Moment> = self.moments.iter().filter(inside).collect();
         moments.sort_by_key(|moment| moment.at);
         let pixels: Vec<f64> = moments.iter().map(|m| x.at(m.at as f64)).collect();
-        let kept = room::newest_apart(&pixels, MARK);
+        let kept = label_layout::newest_apart(&pixels, MARK);
         let mut out = Vec::with_capacity(moments.len());
         let mut group: Vec<&Moment> = Vec::new();
         for (n, moment) in moments.iter().enumerate() {

@@ -1,7 +1,7 @@
 mod answers;
+mod eviction;
 mod live;
 mod old_names;
-mod room;
 
 use proptest::prelude::*;
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ClusterState, Transaction, told};
+use super::{ClusterState, Transaction, summary};
 use crate::{
     Applied, AuditActor, AuditAnchor, AuditBroken, AuditRecord, AuditVia, Command, Digest,
     NodeState, RecordKey, Rejected, audit::cut,
@@ -76,7 +76,7 @@ impl Transaction<'_> {
     ) -> Result<Applied, Rejected> {
         // Wrappers do not nest the other way about: a key is looked up before anything is done.
         let command = command.plain();
-        let told = told::before(self.state, command);
+        let told = summary::before(self.state, command);
         let result = self.run(command)?;
         let nothing = result == Applied::Unchanged
             || matches!(result, Applied::Registered { fresh: false, .. });
@@ -106,7 +106,7 @@ impl Transaction<'_> {
         self.apply_audited(&actor, command)
     }
 
-    fn write_down(&mut self, actor: &AuditActor, told: told::Told) {
+    fn write_down(&mut self, actor: &AuditActor, told: summary::Summary) {
         let asked_for = actor.action.clone();
         let actor = AuditActor {
             name: cut(&actor.name),

@@ -30,8 +30,8 @@ mod secret;
 mod series;
 mod sharing;
 mod staging;
+mod summary;
 mod tokens;
-mod told;
 mod transaction;
 
 #[cfg(test)]

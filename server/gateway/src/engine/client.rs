@@ -4,6 +4,7 @@ mod answer;
 mod cached;
 mod connect;
 mod line;
+mod observed;
 mod outgoing;
 mod pins;
 mod pool;
@@ -11,7 +12,6 @@ mod proxies;
 mod redirect;
 mod resolve;
 mod tls;
-mod told;
 
 #[cfg(test)]
 mod tests;

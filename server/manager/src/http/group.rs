@@ -140,7 +140,7 @@ pub async fn observed(api: &Api) -> GroupStatus {
 pub fn manager_list(
     view: &StateView,
     status: &GroupStatus,
-    told: &measure::Told,
+    told: &measure::GroupFigures,
 ) -> Vec<api::Manager> {
     let last = status.last_log_index.unwrap_or(0);
     let mut managers: Vec<_> = status

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     clock::{now_ms, rfc3339},
-    measure::{self, Minute, Told, quantile},
+    measure::{self, GroupFigures, Minute, quantile},
 };
 
 const MINUTE_MS: u64 = 60_000;
@@ -51,7 +51,11 @@ pub fn ms(us: Option<u64>) -> Option<f64> {
     us.map(|us| us as f64 / 1_000.0)
 }
 
-fn measurements(told: &Told, mut members: Vec<(String, Uuid)>, now_ms: u64) -> api::Measurements {
+fn measurements(
+    told: &GroupFigures,
+    mut members: Vec<(String, Uuid)>,
+    now_ms: u64,
+) -> api::Measurements {
     members.sort_unstable();
     let (first, minutes) = last_hour(&told.minutes, now_ms / MINUTE_MS);
     let mut spreads: Vec<u64> = told.spreads.iter().map(|it| it.took_ms).collect();
@@ -109,9 +113,9 @@ mod tests {
 
     #[test]
     fn minutes_that_nobody_measured_are_gaps_and_old_ones_are_left_out() {
-        let told = Told {
+        let told = GroupFigures {
             minutes: [20, 95, 97].map(minute).into(),
-            ..Told::default()
+            ..GroupFigures::default()
         };
         let member = || vec![("one".to_owned(), Uuid::from_u128(1))];
         let shown = measurements(&told, member(), 98 * MINUTE_MS);
@@ -131,13 +135,13 @@ mod tests {
 
     #[test]
     fn a_young_group_is_shown_closely_and_what_nobody_measured_is_absent() {
-        let told = Told {
+        let told = GroupFigures {
             minutes: vec![minute(97)],
-            ..Told::default()
+            ..GroupFigures::default()
         };
         let shown = measurements(&told, Vec::new(), 97 * MINUTE_MS);
         assert_eq!(shown.minutes_commit_p99_ms.len(), 10);
-        let nothing = measurements(&Told::default(), Vec::new(), 97 * MINUTE_MS);
+        let nothing = measurements(&GroupFigures::default(), Vec::new(), 97 * MINUTE_MS);
         assert_eq!(nothing.minutes_commit_p99_ms, [None; 10]);
         assert_eq!((nothing.commit_p99_ms, nothing.spread_p99_ms), (None, None));
     }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::{
     alarm::{Alarms, MOST, OwnAlarm},
-    figures::{MemberFigures, Minute, Packets, Report, Told},
+    figures::{GroupFigures, MemberFigures, Minute, Packets, Report},
     spread::{Heard, Spread},
     window::Window,
 };
@@ -118,7 +118,7 @@ impl Board {
     }
 
     /// What this manager, the leader, knows of all.
-    pub fn lead(&mut self, reading: &Reading, paces: &[MemberPace]) -> Told {
+    pub fn lead(&mut self, reading: &Reading, paces: &[MemberPace]) -> GroupFigures {
         let (commits, rate) = self.note_minute(reading);
         let own = self.report(reading);
         self.heard.forget(&own.heard);
@@ -129,7 +129,7 @@ impl Board {
         self.alarms.retain(|id, (at, _)| counts(id, *at));
         let tell: BTreeSet<Uuid> = self.reports.keys().copied().collect();
         self.spread.settle(reading.at, reading.now_ms, &tell);
-        Told {
+        GroupFigures {
             members: paces.iter().map(|it| self.member(it)).collect(),
             commit_p99_us: p99_us(&commits),
             entries_per_s: rate,
@@ -140,16 +140,16 @@ impl Board {
     }
 
     /// What is left without a leader: how it was.
-    pub fn follow(&self) -> Told {
-        Told {
+    pub fn follow(&self) -> GroupFigures {
+        GroupFigures {
             minutes: self.minutes.values().cloned().collect(),
             spreads: self.spread.results(),
-            ..Told::default()
+            ..GroupFigures::default()
         }
     }
 
     /// Takes what the leader answered to a report, and completes it. Nothing of a term of our own is left then.
-    pub fn learn(&mut self, told: Told, report: &Report, now: Instant) -> Told {
+    pub fn learn(&mut self, told: GroupFigures, report: &Report, now: Instant) -> GroupFigures {
         self.leading = None;
         let alarms = told.alarms.iter();
         self.alarms = alarms.map(|(id, it)| (*id, (now, it.clone()))).collect();
@@ -159,7 +159,7 @@ impl Board {
         for minute in &told.minutes {
             self.keep(minute.clone());
         }
-        Told {
+        GroupFigures {
             minutes: self.follow().minutes,
             ..told
         }

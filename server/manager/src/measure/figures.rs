@@ -70,7 +70,7 @@ pub struct Snapshot {
 /// What the leader knows; without one, what the asked manager knows by itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Told {
+pub struct GroupFigures {
     pub members: Vec<MemberFigures>,
     /// In the last ten minutes, or since it leads.
     pub commit_p99_us: Option<u64>,
@@ -88,7 +88,7 @@ pub struct Told {
     pub alarms: Alarms,
 }
 
-impl Told {
+impl GroupFigures {
     /// Without the minutes that `report` knows as they were at their end.
     pub fn to(mut self, report: &Report) -> Self {
         self.minutes.retain(|it| it.minute + 1 >= report.known);

@@ -24,7 +24,7 @@ use board::{Board, Reading};
 use figures::{Packets, Report, Snapshot};
 use spread::has_gone;
 
-pub use figures::{MemberFigures, Minute, Told};
+pub use figures::{GroupFigures, MemberFigures, Minute};
 
 const TELL_EVERY: Duration = Duration::from_secs(10);
 /// Who asks again within this gets the same answer.
@@ -41,7 +41,7 @@ pub struct Measure {
     sessions: Arc<Sessions>,
     board: Mutex<Board>,
     /// The newest answer, and when it came.
-    told: tokio::sync::Mutex<Option<(Instant, Arc<Told>)>>,
+    told: tokio::sync::Mutex<Option<(Instant, Arc<GroupFigures>)>>,
 }
 
 impl Measure {
@@ -100,7 +100,7 @@ async fn tell(measure: &Measure) {
 }
 
 /// What the leader knows now, or a second ago; without a leader what this manager knows.
-pub async fn told(measure: &Measure) -> Arc<Told> {
+pub async fn told(measure: &Measure) -> Arc<GroupFigures> {
     let mut newest = measure.told.lock().await;
     if let Some((at, told)) = &*newest
         && at.elapsed() < FRESH
@@ -133,17 +133,17 @@ pub async fn answer(measure: &Measure, report: &[u8]) -> Vec<u8> {
     serde_json::to_vec(&lead(measure).await.to(&report)).unwrap_or_default()
 }
 
-async fn lead(measure: &Measure) -> Told {
+async fn lead(measure: &Measure) -> GroupFigures {
     let paces = measure.group.paces().await;
     let told = measure.board().lead(&read(measure), &paces);
     with_own(measure, told)
 }
 
-async fn follow(measure: &Measure) -> Told {
+async fn follow(measure: &Measure) -> GroupFigures {
     let report = measure.board().report(&read(measure));
     let asked = serde_json::to_vec(&report).unwrap_or_default();
     let answer = relay::ask_leader(&measure.group, relay::FIGURES, asked, ANSWER_WITHIN).await;
-    let told = answer.and_then(|it| serde_json::from_slice::<Told>(&it).ok());
+    let told = answer.and_then(|it| serde_json::from_slice::<GroupFigures>(&it).ok());
     let mut board = measure.board();
     match told {
         Some(told) => board.learn(told, &report, Instant::now()),
@@ -176,7 +176,7 @@ fn read(measure: &Measure) -> Reading {
 }
 
 /// With what any manager knows by itself.
-fn with_own(measure: &Measure, told: Told) -> Told {
+fn with_own(measure: &Measure, told: GroupFigures) -> GroupFigures {
     let mut round_trips = measure.gossip.round_trips();
     round_trips.sort_unstable();
     let snapshot = measure.group.disk().snapshot.map(|it| Snapshot {
@@ -186,7 +186,7 @@ fn with_own(measure: &Measure, told: Told) -> Told {
             .duration_since(UNIX_EPOCH)
             .map_or(0, |it| it.as_millis() as u64),
     });
-    Told {
+    GroupFigures {
         state_bytes: measure.group.state_bytes(),
         snapshot,
         probe_p50_us: quantile(&round_trips, 0.5).map(|it| it.as_micros() as u64),

@@ -18,7 +18,7 @@ use super::{AlarmKind, Inner, status::note_fault};
 use crate::{error::ProposeError, rt};
 
 const MIB: u64 = 1024 * 1024;
-/// Room for many votes, a purge and a small snapshot.
+/// LowDisks for many votes, a purge and a small snapshot.
 const RESERVE_FILE_BYTES: u64 = 16 * MIB;
 const STALL_AFTER: Duration = Duration::from_secs(10);
 
@@ -168,7 +168,7 @@ impl Inner {
             false => reserve,
         };
         let is_low = space.available < mark;
-        self.local.room.set_own_low(is_low);
+        self.local.low_disks.set_own_low(is_low);
         if is_low {
             self.alarms.raise(
                 AlarmKind::DiskLow,
@@ -217,11 +217,11 @@ impl Inner {
 
     /// The leader's own disk has room, and those of so many others do not that no quorum is left.
     fn majority_is_low(&self) -> Option<String> {
-        let room = &self.local.room;
-        if !room.is_any_low() {
+        let low_disks = &self.local.low_disks;
+        if !low_disks.is_any_low() {
             return None;
         }
-        let lacking = room.lacking(&self.voters(), self.local.id())?;
+        let lacking = low_disks.lacking(&self.voters(), self.local.id())?;
         let members = self.status().members;
         let names = lacking.iter().map(|id| {
             let member = members.iter().find(|it| it.id == id.0);

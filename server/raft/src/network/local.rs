@@ -13,8 +13,8 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::{
-    AddressBook, Clock, Clocks, PROTOCOL, clocks::Asked, freshness::Freshness, refusals::Refusals,
-    release, room::Room, secrets::Secrets, unanswered::Unanswered,
+    AddressBook, Clock, Clocks, PROTOCOL, clocks::Asked, freshness::Freshness, low_disks::LowDisks,
+    refusals::Refusals, release, secrets::Secrets, unanswered::Unanswered,
 };
 use crate::{
     rt::{self, Instant},
@@ -49,7 +49,7 @@ pub(crate) struct Local {
     /// Group secrets of this manager and the others, by name.
     pub(crate) secrets: Secrets,
     /// Whose disk is nearly full.
-    pub(crate) room: Room,
+    pub(crate) low_disks: LowDisks,
     pub(super) refusals: Refusals,
     pub(crate) unanswered: Unanswered,
 }
@@ -89,7 +89,7 @@ impl Local {
             clocks: Clocks::new(clock),
             supported: Mutex::default(),
             secrets: Secrets::default(),
-            room: Room::default(),
+            low_disks: LowDisks::default(),
             refusals: Refusals::default(),
             unanswered: Unanswered::default(),
         }
@@ -143,7 +143,7 @@ impl Local {
         self.unanswered.answered(from);
         self.clocks.answered(asked, from, reply.time_ms);
         self.secrets.answered(from, &reply.secrets);
-        self.room.answered(from, reply.disk_low);
+        self.low_disks.answered(from, reply.disk_low);
         self.note_supports(from, reply.feature_level, |it| &mut it.answered);
     }
 

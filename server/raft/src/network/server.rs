@@ -113,7 +113,7 @@ impl PeerService {
             time_ms: self.inner.local.clocks().now_ms(),
             feature_level: supported_level(),
             secrets: self.inner.local.secrets.own(),
-            disk_low: self.inner.local.room.own_low(),
+            disk_low: self.inner.local.low_disks.own_low(),
         })
     }
 

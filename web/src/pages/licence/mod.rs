@@ -5,8 +5,8 @@ mod seats;
 use crate::data::api;
 use crate::data::store::{Act, Ask, Store};
 use crate::pure::event::Mark;
+use crate::pure::label_layout::{self, Placed};
 use crate::pure::nodes::shortest_lease;
-use crate::pure::room::{self, Placed};
 use crate::pure::state;
 use crate::pure::timeline::{self, Life};
 use crate::pure::{clock, format, token};
@@ -177,9 +177,9 @@ fn life(store: Store, life: &Life, w: f64) -> AnyView {
         (s.from * w, vec![s.label.clone(), short.to_owned()])
     };
     let all = || life.stretches.iter();
-    let above = room::beside(&all().map(words).collect::<Vec<_>>(), w, Some(today));
+    let above = label_layout::beside(&all().map(words).collect::<Vec<_>>(), w, Some(today));
     let days: Vec<_> = all().map(|s| (s.from * w, vec![day(s)])).collect();
-    let below = room::beside(&days, w, None);
+    let below = label_layout::beside(&days, w, None);
     let graceful = all().any(|s| s.kind == "grace");
     let end = |s: &timeline::Stretch| match s.kind {
         "free" if graceful => "grace ends".to_owned(),
@@ -187,7 +187,7 @@ fn life(store: Store, life: &Life, w: f64) -> AnyView {
         _ => String::new(),
     };
     let ends: Vec<_> = all().map(|s| (s.from * w, vec![end(s)])).collect();
-    let ends = room::beside(&ends, w, None);
+    let ends = label_layout::beside(&ends, w, None);
     let texts = |class: &'static str, y: &'static str, placed: Vec<Option<Placed>>| {
         let texts = placed.into_iter().flatten();
         texts

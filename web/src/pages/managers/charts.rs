@@ -2,7 +2,7 @@
 
 use crate::data::store::{Remote, Store};
 use crate::pure::chart::{Chart, Moment, MomentKind, Sample, Series};
-use crate::pure::{clock, room, scale, timeline};
+use crate::pure::{clock, label_layout, scale, timeline};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
 use krakend_api::{EventKind, EventList, ManagerRole, Measurements};
@@ -161,7 +161,7 @@ fn lanes(store: Store, events: &EventList) -> AnyView {
         .iter()
         .map(|(_, s)| (x(s.from) - 3.0, vec![s.label.clone()]))
         .collect();
-    let labels = room::beside(&begun, WIDTH, None);
+    let labels = label_layout::beside(&begun, WIDTH, None);
     let bars = led.iter().zip(labels).filter_map(|((name, s), label)| {
         let y = 22.0 + 26.0 * names.iter().position(|n| n == name)? as f64;
         let width = (x(s.to) - x(s.from)).max(3.0);
@@ -175,7 +175,7 @@ fn lanes(store: Store, events: &EventList) -> AnyView {
     let label = |at: i64| scale::time_label(at, range.0, range.1, store.zone());
     let whole = |at: &i64| {
         let share = (at - range.0) as f64 / (range.1 - range.0) as f64;
-        x(share) + room::width(&label(*at)) / 2.0 <= WIDTH
+        x(share) + label_layout::width(&label(*at)) / 2.0 <= WIDTH
     };
     let ticks = scale::time_ticks(range.0, range.1, 5, store.zone())
         .into_iter()

@@ -4,7 +4,7 @@ use super::View;
 use crate::data::past;
 use crate::data::store::{Remote, Store};
 use crate::pure::timeline::{self, Stretch};
-use crate::pure::{clock, format, room};
+use crate::pure::{clock, format, label_layout};
 use crate::ui::cell;
 use crate::ui::chart::at_width;
 use krakend_api::{Event, EventKind, EventList};
@@ -82,7 +82,7 @@ fn line(store: Store, page: View, events: &EventList, w: f64) -> impl IntoView +
         .collect()
     });
     applied.reverse();
-    let labels = room::beside(&applied, w, None);
+    let labels = label_layout::beside(&applied, w, None);
     let versions = applied
         .iter()
         .zip(labels)

@@ -288,13 +288,13 @@ fn times_below_a_chart_never_lie_over_each_other() {
             let drawing = chart.draw(width, 154.0);
             assert!(!drawing.x_ticks.is_empty(), "{span} {width}");
             for pair in drawing.x_ticks.windows(2) {
-                let half = |label: &str| room::width(label) / 2.0;
+                let half = |label: &str| label_layout::width(label) / 2.0;
                 let between = pair[1].0 - half(&pair[1].1) - pair[0].0 - half(&pair[0].1);
                 assert!(between >= 4.0, "{span} {width}: {pair:?}");
             }
             let last = drawing.x_ticks.last().expect("not empty");
             assert!(
-                last.0 + room::width(&last.1) / 2.0 <= width + 4.0,
+                last.0 + label_layout::width(&last.1) / 2.0 <= width + 4.0,
                 "{span} {width}"
             );
         }

@@ -54,7 +54,7 @@ fn each_minute_has_its_own_commits_and_the_newest_ten_are_summed() {
     let mut parts = Parts::new(1, start);
     let mut board = Board::new(start);
     board.lead(&parts.read(0), &[pace(1)]);
-    let mut told = Told::default();
+    let mut told = GroupFigures::default();
     for second in (10..=90 * 60).step_by(10) {
         let slow = second / 60 == 70;
         let took = if slow { 60 } else { 2 };
@@ -88,7 +88,7 @@ fn the_leader_tells_what_others_reported_and_forgets_who_is_silent_or_gone() {
     second.packets.replayed = 2;
     let report = follows.report(&second.read(1));
     leads.take(report, start + Duration::from_secs(1));
-    let fsync = |told: &Told, at: usize| told.members.get(at)?.fsync_p99_us;
+    let fsync = |told: &GroupFigures, at: usize| told.members.get(at)?.fsync_p99_us;
     let both = [pace(1), pace(2)];
     let told = leads.lead(&first.read(2), &both);
     assert_eq!((fsync(&told, 0), fsync(&told, 1)), (None, Some(42_000)));
@@ -186,6 +186,6 @@ fn what_a_manager_says_is_wrong_with_it_all_know_until_it_is_silent_or_gone() {
 fn an_earlier_version_tells_no_alarms_and_is_understood() {
     let report: Report = serde_json::from_str(r#"{"known":7}"#).expect("a report");
     assert_eq!((report.known, report.alarms), (7, Vec::new()));
-    let told: Told = serde_json::from_str(r#"{"state_bytes":7}"#).expect("an answer");
+    let told: GroupFigures = serde_json::from_str(r#"{"state_bytes":7}"#).expect("an answer");
     assert!(told.alarms.is_empty());
 }

@@ -13,12 +13,12 @@ const MAX_PEERS: usize = 64;
 
 /// Whose disk is nearly full, as each manager says with every answer.
 #[derive(Debug, Default)]
-pub(crate) struct Room {
+pub(crate) struct LowDisks {
     own_low: AtomicBool,
     low: Mutex<BTreeSet<MemberId>>,
 }
 
-impl Room {
+impl LowDisks {
     pub(crate) fn own_low(&self) -> bool {
         self.own_low.load(Ordering::Relaxed)
     }
@@ -70,20 +70,24 @@ mod tests {
 
     #[test]
     fn a_group_lacks_room_when_no_majority_has_any() {
-        let room = Room::default();
+        let low_disks = LowDisks::default();
         let [a, b, c] = [1, 2, 3].map(MemberId::from);
         let voters = BTreeSet::from([a, b, c]);
-        assert_eq!(room.lacking(&voters, a), None);
-        room.answered(b, true);
-        assert_eq!(room.lacking(&voters, a), None, "two of three have room");
-        room.answered(c, true);
-        assert_eq!(room.lacking(&voters, a), Some(vec![b, c]));
-        room.answered(b, false);
-        assert_eq!(room.lacking(&voters, a), None);
-        room.set_own_low(true);
-        assert_eq!(room.lacking(&voters, a), Some(vec![a, c]));
+        assert_eq!(low_disks.lacking(&voters, a), None);
+        low_disks.answered(b, true);
         assert_eq!(
-            room.lacking(&BTreeSet::from([a, b]), a),
+            low_disks.lacking(&voters, a),
+            None,
+            "two of three have room"
+        );
+        low_disks.answered(c, true);
+        assert_eq!(low_disks.lacking(&voters, a), Some(vec![b, c]));
+        low_disks.answered(b, false);
+        assert_eq!(low_disks.lacking(&voters, a), None);
+        low_disks.set_own_low(true);
+        assert_eq!(low_disks.lacking(&voters, a), Some(vec![a, c]));
+        assert_eq!(
+            low_disks.lacking(&BTreeSet::from([a, b]), a),
             Some(vec![a]),
             "both of two are needed"
         );

@@ -8,7 +8,7 @@ use crate::{
 
 /// One write in words.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct Summary {
     pub action: String,
     pub subject: String,
     pub fleet: Option<FleetName>,
@@ -16,7 +16,7 @@ pub(super) struct Told {
     pub after: Option<String>,
 }
 
-impl Told {
+impl Summary {
     fn new(action: &str, subject: impl Into<String>) -> Self {
         Self {
             action: action.into(),
@@ -84,36 +84,36 @@ impl Told {
 }
 
 /// What a command is about to do.
-pub(super) fn before(state: &ClusterState, command: &Command) -> Told {
+pub(super) fn before(state: &ClusterState, command: &Command) -> Summary {
     match command {
         Command::Publish(publication) | Command::PublishStaged { publication, .. } => {
             let newest = state.newest_version(&publication.fleet);
-            Told::new("publish", "")
+            Summary::new("publish", "")
                 .fleet(&publication.fleet)
                 .before(newest.map(|it| version_line(it)))
         }
-        Command::CreateFleet { name, .. } => Told::new("create-fleet", name.as_str())
+        Command::CreateFleet { name, .. } => Summary::new("create-fleet", name.as_str())
             .fleet(name)
             .then("a fleet without a version"),
         Command::DeclareFleet { name, gateway, .. } => {
             let known = state.declared_gateway(name);
-            Told::new("create-fleet", name.as_str())
+            Summary::new("create-fleet", name.as_str())
                 .fleet(name)
                 .before(known.map(|it| format!("for {}", it.name())))
                 .then(format!("for {}", gateway.name()))
         }
         Command::RemoveFleet { name, .. } => {
             let newest = state.newest_version(name).map(|it| version_line(it));
-            Told::new("remove-fleet", name.as_str())
+            Summary::new("remove-fleet", name.as_str())
                 .fleet(name)
                 .before(newest.or(Some("a fleet without a version".into())))
         }
         Command::InstallLicense(record) => {
-            Told::new("install-license", record.claims.subscriber.as_str())
+            Summary::new("install-license", record.claims.subscriber.as_str())
                 .before(license_line(state))
                 .then(claims_line(&record.claims))
         }
-        Command::RemoveLicense { .. } => Told::new("remove-license", "licence")
+        Command::RemoveLicense { .. } => Summary::new("remove-license", "licence")
             .before(license_line(state))
             .then("the free version"),
         Command::CreateToken(record) | Command::CreateScopedToken { record, .. } => {
@@ -121,40 +121,40 @@ pub(super) fn before(state: &ClusterState, command: &Command) -> Told {
                 Command::CreateScopedToken { scope, .. } => scope.to_string(),
                 _ => String::new(),
             };
-            Told::new("create-token", record.name.as_str())
+            Summary::new("create-token", record.name.as_str())
                 .then(format!("{}{scope}", token_line(record)))
         }
         Command::RevokeToken { id, .. } => match state.tokens.get(id) {
             Some(token) => {
-                Told::new("revoke-token", token.name.as_str()).before(Some(token_line(token)))
+                Summary::new("revoke-token", token.name.as_str()).before(Some(token_line(token)))
             }
-            None => Told::new("revoke-join-token", id.to_string()),
+            None => Summary::new("revoke-join-token", id.to_string()),
         },
         Command::CreateJoinToken(record) => {
             let uses = record.max_uses;
             let until = day(record.expires_ms);
             match record.role {
-                JoinRole::Node => Told::new("create-join-token", record.id.to_string())
+                JoinRole::Node => Summary::new("create-join-token", record.id.to_string())
                     .fleet(&record.fleet)
                     .then(format!("for {uses} node(s), until {until}")),
-                JoinRole::Manager => Told::new("invite-manager", record.id.to_string())
+                JoinRole::Manager => Summary::new("invite-manager", record.id.to_string())
                     .then(format!("for one manager, until {until}")),
             }
         }
-        Command::ConfirmClock { .. } => Told::new("confirm-clock", "the group's time"),
-        Command::ResetClock { .. } => Told::new("reset-clock", "the group's time"),
-        Command::RaiseFeatureLevel { .. } => Told::new("raise-feature-level", "feature level")
+        Command::ConfirmClock { .. } => Summary::new("confirm-clock", "the group's time"),
+        Command::ResetClock { .. } => Summary::new("reset-clock", "the group's time"),
+        Command::RaiseFeatureLevel { .. } => Summary::new("raise-feature-level", "feature level")
             .before(Some(format!("level {}", state.meta.feature_level))),
-        Command::UseSecret { .. } => Told::new("rotate-secret", "group secret")
+        Command::UseSecret { .. } => Summary::new("rotate-secret", "group secret")
             .before(state.secret.in_use.map(|id| id.to_string())),
         Command::InstallGossipKey(record) => {
-            Told::new("install-gossip-key", record.id.to_string()).then("accepted, not in use")
+            Summary::new("install-gossip-key", record.id.to_string()).then("accepted, not in use")
         }
         Command::UseGossipKey { id, .. } => {
-            Told::new("use-gossip-key", key_name(*id)).then("in use")
+            Summary::new("use-gossip-key", key_name(*id)).then("in use")
         }
         Command::RemoveGossipKey { id, .. } => {
-            Told::new("remove-gossip-key", key_name(*id)).then("not accepted any more")
+            Summary::new("remove-gossip-key", key_name(*id)).then("not accepted any more")
         }
         Command::ChangeManager { name, change, .. } => {
             let (action, after) = match change {
@@ -163,21 +163,21 @@ pub(super) fn before(state: &ClusterState, command: &Command) -> Told {
                 ManagerChange::Moved => ("move-manager", "reached elsewhere"),
                 ManagerChange::Led => ("transfer-leadership", "the leader"),
             };
-            Told::new(action, name.as_str()).then(after)
+            Summary::new(action, name.as_str()).then(after)
         }
         Command::BeginEpoch(new) => {
             let action = match new.cause {
                 crate::EpochCause::Restored => "restore-group",
                 crate::EpochCause::Recovered => "recover-group",
             };
-            Told::new(action, "group").before(Some(group_line(state)))
+            Summary::new(action, "group").before(Some(group_line(state)))
         }
         Command::RecordAction {
             action,
             subject,
             after,
         } => {
-            let mut told = Told::new(action, subject.as_str());
+            let mut told = Summary::new(action, subject.as_str());
             told.after.clone_from(after);
             told
         }
@@ -185,18 +185,18 @@ pub(super) fn before(state: &ClusterState, command: &Command) -> Told {
     }
 }
 
-fn before_of_nodes(state: &ClusterState, command: &Command) -> Told {
+fn before_of_nodes(state: &ClusterState, command: &Command) -> Summary {
     match command {
         Command::RegisterNode(registration) => {
-            Told::new("register-node", registration.name.as_str())
+            Summary::new("register-node", registration.name.as_str())
                 .fleet(&registration.fleet)
                 .before(state.node(registration.node_id).map(node_line))
         }
         Command::EnrollNode {
             node_id, token_id, ..
-        } => Told::new("enroll-node", node_id.krakend()).then(format!("with token {token_id}")),
+        } => Summary::new("enroll-node", node_id.krakend()).then(format!("with token {token_id}")),
         Command::EnrollManager { token_id, .. } => {
-            Told::new("enroll-manager", "a new manager").then(format!("with token {token_id}"))
+            Summary::new("enroll-manager", "a new manager").then(format!("with token {token_id}"))
         }
         Command::LeaveNode {
             node_id,
@@ -223,14 +223,14 @@ fn before_of_nodes(state: &ClusterState, command: &Command) -> Told {
                 Some(problem) => told.then(format!("not restarted: {problem}")),
             }
         }
-        _ => Told::new("write", ""),
+        _ => Summary::new("write", ""),
     }
 }
 
-fn of_node(state: &ClusterState, action: &str, id: NodeId) -> Told {
+fn of_node(state: &ClusterState, action: &str, id: NodeId) -> Summary {
     let node = state.node(id);
     let name = node.map_or_else(|| id.krakend(), |node| node.name.clone());
-    let told = Told::new(action, name).before(node.map(node_line));
+    let told = Summary::new(action, name).before(node.map(node_line));
     match node {
         Some(node) => told.fleet(&node.fleet),
         None => told,
