@@ -61,33 +61,27 @@ pub enum FormError {
 }
 
 /// A command that was not applied, or may not have been.
-#[derive(Debug, thiserror::Error)]
+///
+/// It travels between managers by the positions of variants and fields: add new ones at the end.
+#[derive(Debug, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum ProposeError {
     /// Applied, and answered with no. The state is as before.
     #[error("{rejected}")]
-    Rejected { rejected: Rejected, index: u64 },
+    Rejected { index: u64, rejected: Rejected },
     /// Nothing was written.
     #[error(
         "the group has no leader, so nothing was written: a majority of managers must be up and reach each other"
     )]
     NoLeader,
-    /// Nothing was written, and nothing will be.
-    #[error(
-        "the time was over while this waited for its turn on the leader, so nothing was written: the group is busy or waits for a majority, try again with more time"
-    )]
-    NotBegun,
     /// It may be written or not; a retry with the same idempotency key is safe.
     #[error("whether this was written is not known: {reason}")]
     Indeterminate { reason: String },
     /// Nothing was written.
-    #[error("a command of {bytes} bytes is beyond the limit of {limit}: nothing was written")]
-    TooLarge { bytes: usize, limit: usize },
-    /// Nothing was written.
-    #[error("the group is read-only, so nothing was written: {reason}")]
-    ReadOnly { reason: String },
-    /// Nothing was written.
     #[error("this manager is stopping, so nothing was written")]
     Stopped,
+    /// Nothing was written.
+    #[error("a command of {bytes} bytes is beyond the limit of {limit}: nothing was written")]
+    TooLarge { bytes: usize, limit: usize },
     /// Nothing was written.
     #[error(
         "the leader's clock is {off} the others', so it writes nothing and hands the leadership on: correct its clock (NTP)"
@@ -104,10 +98,18 @@ pub enum ProposeError {
     )]
     NotSupported { level: u32, who: String },
     /// Nothing was written.
+    #[error("the group is read-only, so nothing was written: {reason}")]
+    ReadOnly { reason: String },
+    /// Nothing was written.
     #[error(
         "the group secret {secret} is not held by {who}: put it into that manager's secret file as the first line, it is noticed within seconds; `krakend-cluster-manager secret status` shows who holds it"
     )]
     SecretNotHeld { secret: String, who: String },
+    /// Nothing was written, and nothing will be.
+    #[error(
+        "the time was over while this waited for its turn on the leader, so nothing was written: the group is busy or waits for a majority, try again with more time"
+    )]
+    NotBegun,
 }
 
 impl ProposeError {

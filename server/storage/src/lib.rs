@@ -20,6 +20,7 @@ mod identity;
 mod lock;
 mod log;
 mod meter;
+mod pairs;
 mod priority;
 mod record;
 mod replacement;

@@ -150,7 +150,7 @@ async fn converse(
 }
 
 fn answer(group: &GroupHandle, bytes: &[u8], turns: &AtomicUsize, most: usize) -> Option<Vec<u8>> {
-    let Ok(question) = Question::read(bytes) else {
+    let Some(question) = Question::read(bytes) else {
         return malformed(bytes);
     };
     let turn = turns.fetch_add(1, Ordering::Relaxed);
@@ -161,5 +161,8 @@ fn answer(group: &GroupHandle, bytes: &[u8], turns: &AtomicUsize, most: usize) -
         MAX_ANSWER => MAX_ANSWER,
         udp => question.max_bytes.min(udp),
     };
-    Some(answer.write(&question, limit))
+    let written = answer.write(&question, limit);
+    written
+        .inspect_err(|error| tracing::warn!("cannot encode a DNS answer: {error}"))
+        .ok()
 }

@@ -5,9 +5,10 @@
 
 use std::net::SocketAddr;
 
+use hickory_proto::rr::RecordType::{self, A, AAAA, ANY, SOA, SRV};
 use krakend_domain::{ClusterState, FleetName, NodeRecord, NodeState};
 
-use super::message::{A, AAAA, ANY, Answer, Code, Question, Record, SOA, SRV, Zone};
+use super::message::{Answer, Code, Question, Record, Zone};
 
 const ZONE: [&str; 2] = ["nodes", "krakend"];
 const SERVICE: [&str; 2] = ["_gateway", "_tcp"];
@@ -32,7 +33,7 @@ pub fn answer(state: &ClusterState, serial: u32, question: &Question, turn: usiz
         };
     };
     if question.edns.is_some_and(|version| version > 0) {
-        return answer(Code::BadVersion, Vec::new());
+        return answer(Code::BADVERS, Vec::new());
     }
     match records(state, below, question, turn) {
         Some(records) => answer(Code::NoError, records),
@@ -40,7 +41,7 @@ pub fn answer(state: &ClusterState, serial: u32, question: &Question, turn: usiz
             let own = wants(question, SOA).then(|| Record::Zone(zone.clone()));
             answer(Code::NoError, own.into_iter().collect())
         }
-        None => answer(Code::NoSuchName, Vec::new()),
+        None => answer(Code::NXDomain, Vec::new()),
     }
 }
 
@@ -101,7 +102,7 @@ enum Asked<'a> {
     Nothing,
 }
 
-fn wants(question: &Question, kind: u16) -> bool {
+fn wants(question: &Question, kind: RecordType) -> bool {
     question.kind == kind || question.kind == ANY
 }
 
@@ -132,14 +133,14 @@ mod tests {
     use super::*;
     use crate::{dns::message::MAX_QUESTION, tested::Group};
 
-    fn ask(labels: &str, kind: u16) -> Question {
+    fn ask(labels: &str, kind: RecordType) -> Question {
         let mut bytes = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
         for label in labels.split('.') {
             bytes.push(label.len() as u8);
             bytes.extend(label.bytes());
         }
         bytes.push(0);
-        bytes.extend([kind.to_be_bytes(), 1u16.to_be_bytes()].concat());
+        bytes.extend([u16::from(kind).to_be_bytes(), 1u16.to_be_bytes()].concat());
         assert!(bytes.len() < MAX_QUESTION);
         Question::read(&bytes).expect("a question")
     }
@@ -162,7 +163,7 @@ mod tests {
             "_udp.default.nodes.krakend",
             "_http._tcp.default.nodes.krakend",
         ] {
-            assert_eq!(code(missing), Code::NoSuchName, "{missing}");
+            assert_eq!(code(missing), Code::NXDomain, "{missing}");
         }
         assert_eq!(code("example.org"), Code::Refused);
     }

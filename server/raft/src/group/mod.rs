@@ -21,6 +21,7 @@ mod open;
 mod pace;
 mod proposals;
 mod propose;
+mod propose_reply;
 mod read;
 mod relay;
 mod replace;

@@ -3,11 +3,11 @@ use std::time::Duration;
 use krakend_domain::{Applied, ClockVerdict, Command};
 use openraft::errors::ClientWriteError;
 
-use super::{Inner, clock, inner::RETRY, proposals::Late};
+use super::{Inner, clock, inner::RETRY, proposals::Late, propose_reply::ProposeReply};
 use crate::{
     codec,
     error::ProposeError,
-    network::{AskError, MAX_COMMAND_BYTES, ProposeReply, ProposeRequest},
+    network::{AskError, MAX_COMMAND_BYTES, ProposeRequest},
     rt::{self, Instant},
     types::{Answer, Payload, TypeConfig},
 };
@@ -20,7 +20,7 @@ const CATCH_UP: Duration = Duration::from_millis(200);
 const ANSWER: Duration = Duration::from_millis(50);
 
 /// A command that is committed and applied.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Proposed {
     pub index: u64,
     pub term: u64,
@@ -93,38 +93,11 @@ impl Inner {
     /// For another manager that believes this one leads. Never forwards again.
     pub(crate) async fn handle_propose(&self, request: ProposeRequest) -> ProposeReply {
         let deadline = Instant::now() + Duration::from_millis(request.within_ms);
-        match self.propose_here(&request.command, deadline).await {
-            Attempt::NotLeader => ProposeReply::NotLeader,
-            Attempt::Held(ProposeError::ClockOff { off }) => ProposeReply::ClockOff { off },
-            Attempt::Held(ProposeError::NotBegun) => ProposeReply::NotBegun,
-            Attempt::Held(_) => ProposeReply::NotLeader,
-            Attempt::Done(Ok(done)) => ProposeReply::Applied {
-                index: done.index,
-                term: done.term,
-                applied: done.applied,
-            },
-            Attempt::Done(Err(error)) => match error {
-                ProposeError::Rejected { rejected, index } => {
-                    ProposeReply::Rejected { index, rejected }
-                }
-                ProposeError::NoLeader => ProposeReply::NotLeader,
-                ProposeError::NotBegun => ProposeReply::NotBegun,
-                ProposeError::Indeterminate { reason } => ProposeReply::Indeterminate { reason },
-                ProposeError::TooLarge { bytes, limit } => ProposeReply::TooLarge { bytes, limit },
-                ProposeError::ReadOnly { reason } => ProposeReply::ReadOnly { reason },
-                ProposeError::Stopped => ProposeReply::Stopped,
-                ProposeError::ClockOff { off } => ProposeReply::ClockOff { off },
-                ProposeError::FeatureLevel { needs, is } => {
-                    ProposeReply::FeatureLevel { needs, is }
-                }
-                ProposeError::NotSupported { level, who } => {
-                    ProposeReply::NotSupported { level, who }
-                }
-                ProposeError::SecretNotHeld { secret, who } => {
-                    ProposeReply::SecretNotHeld { secret, who }
-                }
-            },
-        }
+        ProposeReply(match self.propose_here(&request.command, deadline).await {
+            Attempt::Done(result) => result,
+            Attempt::Held(error) if is_passing(&error) => Err(error),
+            Attempt::Held(_) | Attempt::NotLeader => Err(ProposeError::NoLeader),
+        })
     }
 
     async fn propose_here(&self, command: &Command, deadline: Instant) -> Attempt {
@@ -256,32 +229,20 @@ fn stamp(now_ms: u64, command: &Command) -> Result<Payload, ProposeError> {
 }
 
 fn replied(reply: ProposeReply) -> Attempt {
-    Attempt::Done(match reply {
-        ProposeReply::Applied {
-            index,
-            term,
-            applied,
-        } => Ok(Proposed {
-            index,
-            term,
-            applied,
-        }),
-        ProposeReply::Rejected { index, rejected } => {
-            Err(ProposeError::Rejected { rejected, index })
-        }
-        // The leader is stopping: somebody else will lead.
-        ProposeReply::NotLeader | ProposeReply::Stopped => return Attempt::NotLeader,
-        ProposeReply::Indeterminate { reason } => Err(ProposeError::Indeterminate { reason }),
-        ProposeReply::ReadOnly { reason } => Err(ProposeError::ReadOnly { reason }),
-        ProposeReply::TooLarge { bytes, limit } => Err(ProposeError::TooLarge { bytes, limit }),
-        ProposeReply::FeatureLevel { needs, is } => Err(ProposeError::FeatureLevel { needs, is }),
-        ProposeReply::NotSupported { level, who } => Err(ProposeError::NotSupported { level, who }),
-        ProposeReply::NotBegun => return Attempt::Held(ProposeError::NotBegun),
-        ProposeReply::ClockOff { off } => return Attempt::Held(ProposeError::ClockOff { off }),
-        ProposeReply::SecretNotHeld { secret, who } => {
-            Err(ProposeError::SecretNotHeld { secret, who })
-        }
-    })
+    match reply.0 {
+        // A leader that is stopping has a successor.
+        Err(ProposeError::NoLeader | ProposeError::Stopped) => Attempt::NotLeader,
+        Err(error) if is_passing(&error) => Attempt::Held(error),
+        result => Attempt::Done(result),
+    }
+}
+
+/// Whether another attempt may succeed, while this is the reason to report if none does.
+fn is_passing(error: &ProposeError) -> bool {
+    matches!(
+        error,
+        ProposeError::ClockOff { .. } | ProposeError::NotBegun
+    )
 }
 
 fn refused(error: ClientWriteError<TypeConfig>) -> Attempt {

@@ -26,53 +26,6 @@ pub(crate) struct LeadQuestion {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ProposeReply {
-    Applied {
-        index: u64,
-        term: u64,
-        applied: Applied,
-    },
-    Rejected {
-        index: u64,
-        rejected: Rejected,
-    },
-    /// Nothing was written here.
-    NotLeader,
-    Indeterminate {
-        reason: String,
-    },
-    /// Nothing was written, and nothing will be.
-    Stopped,
-    TooLarge {
-        bytes: usize,
-        limit: usize,
-    },
-    /// Nothing was written: the leader's clock is wrong.
-    ClockOff {
-        off: String,
-    },
-    FeatureLevel {
-        needs: u32,
-        is: u32,
-    },
-    NotSupported {
-        level: u32,
-        who: String,
-    },
-    ReadOnly {
-        reason: String,
-    },
-    /// Nothing was written: this voter does not hold the secret.
-    SecretNotHeld {
-        secret: String,
-        who: String,
-    },
-    /// Nothing was written: the time was over before it was its turn. Managers of earlier versions cannot read this, and call
-    /// the write indeterminate.
-    NotBegun,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadIndexRequest {
     /// How long the caller waits, in milliseconds.
     pub within_ms: u64,

@@ -17,8 +17,6 @@ pub use writer::{BackupWriter, WrittenBackup};
 
 const MAGIC: &[u8; 8] = b"KRKNBKUP";
 const FORMAT: u32 = 1;
-/// In the place of a key's length: no more records.
-const END: u32 = u32::MAX;
 /// Comes before the digest.
 const CLOSING: &[u8; 8] = b"KRKNBEND";
 const DIGEST_BYTES: usize = 32;
@@ -27,5 +25,3 @@ const TAIL_BYTES: usize = CLOSING.len() + DIGEST_BYTES;
 const FIXED_HEAD_BYTES: usize = 20;
 /// Longest metadata that is believed, in bytes.
 const MAX_META_BYTES: u32 = 1024 * 1024;
-/// Longest key or value that is believed, in bytes.
-const MAX_FIELD_BYTES: u32 = 64 * 1024 * 1024;

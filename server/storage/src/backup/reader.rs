@@ -6,15 +6,13 @@ use std::{
 
 use sha2::{Digest as _, Sha256};
 
-use super::{
-    CLOSING, END, FIXED_HEAD_BYTES, FORMAT, MAGIC, MAX_FIELD_BYTES, MAX_META_BYTES, TAIL_BYTES,
+use super::{CLOSING, FIXED_HEAD_BYTES, FORMAT, MAGIC, MAX_META_BYTES, TAIL_BYTES};
+use crate::{
+    FileError,
+    pairs::{MAX_FIELD_BYTES, Pair, Pairs},
 };
-use crate::FileError;
 
 const PIECE_BYTES: usize = 64 * 1024;
-
-/// One record's key and value.
-type KeyAndValue = (Vec<u8>, Vec<u8>);
 
 /// A backup that cannot be used. Nothing of it was used.
 #[derive(Debug, thiserror::Error)]
@@ -43,13 +41,11 @@ pub enum BackupError {
 
 /// Reads a backup record by record. The digest over all of it was verified before the first one.
 pub struct BackupReader {
-    body: zstd::Decoder<'static, BufReader<Take<File>>>,
+    pairs: Pairs<zstd::Decoder<'static, BufReader<Take<File>>>>,
     path: PathBuf,
     meta: Vec<u8>,
     bytes: u64,
     sha256: [u8; 32],
-    count: u64,
-    ended: bool,
 }
 
 impl BackupReader {
@@ -66,13 +62,11 @@ impl BackupReader {
         let body = file.take((bytes - TAIL_BYTES as u64).saturating_sub(head_bytes));
         let body = zstd::Decoder::with_buffer(BufReader::new(body)).map_err(unreadable)?;
         Ok(Self {
-            body,
+            pairs: Pairs::new(body, nothing_follows),
             path: path.into(),
             meta,
             bytes,
             sha256,
-            count: 0,
-            ended: false,
         })
     }
 
@@ -90,80 +84,25 @@ impl BackupReader {
     pub fn sha256(&self) -> [u8; 32] {
         self.sha256
     }
-
-    fn next_record(&mut self) -> Result<Option<KeyAndValue>, BackupError> {
-        let key_bytes = self.read_u32()?;
-        if key_bytes == END {
-            self.verify_end()?;
-            return Ok(None);
-        }
-        let value_bytes = self.read_u32()?;
-        if key_bytes > MAX_FIELD_BYTES || value_bytes > MAX_FIELD_BYTES {
-            return Err(self.malformed("its length is beyond the limit"));
-        }
-        let key = self.read_field(key_bytes)?;
-        let value = self.read_field(value_bytes)?;
-        self.count += 1;
-        Ok(Some((key, value)))
-    }
-
-    fn verify_end(&mut self) -> Result<(), BackupError> {
-        let mut count = [0; 8];
-        self.read_exact(&mut count)?;
-        if u64::from_le_bytes(count) != self.count {
-            return Err(self.malformed("records are missing"));
-        }
-        match self.body.read(&mut [0]) {
-            Ok(0) => Ok(()),
-            Ok(_) => Err(self.malformed("more follows the last record")),
-            Err(error) => Err(self.malformed(&error.to_string())),
-        }
-    }
-
-    fn read_u32(&mut self) -> Result<u32, BackupError> {
-        let mut bytes = [0; 4];
-        self.read_exact(&mut bytes)?;
-        Ok(u32::from_le_bytes(bytes))
-    }
-
-    /// Grown by what is there, so that a wrong length does not allocate.
-    fn read_field(&mut self, length: u32) -> Result<Vec<u8>, BackupError> {
-        let mut bytes = Vec::new();
-        let read = (&mut self.body)
-            .take(u64::from(length))
-            .read_to_end(&mut bytes);
-        match read {
-            Ok(found) if found == length as usize => Ok(bytes),
-            Ok(_) => Err(self.malformed("it ends early")),
-            Err(error) => Err(self.malformed(&error.to_string())),
-        }
-    }
-
-    fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), BackupError> {
-        self.body
-            .read_exact(bytes)
-            .map_err(|error| self.malformed(&error.to_string()))
-    }
-
-    fn malformed(&self, reason: &str) -> BackupError {
-        BackupError::Malformed {
-            file: self.path.clone(),
-            what: format!("record {}", self.count),
-            reason: reason.into(),
-        }
-    }
 }
 
 impl Iterator for BackupReader {
-    type Item = Result<KeyAndValue, BackupError>;
+    type Item = Result<Pair, BackupError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.ended {
-            return None;
-        }
-        let record = self.next_record().transpose();
-        self.ended = !matches!(record, Some(Ok(_)));
-        record
+        let pair = self.pairs.next()?;
+        Some(pair.map_err(|error| BackupError::Malformed {
+            file: self.path.clone(),
+            what: self.pairs.place(),
+            reason: error.to_string(),
+        }))
+    }
+}
+
+fn nothing_follows(body: &mut impl Read) -> io::Result<()> {
+    match body.read(&mut [0])? {
+        0 => Ok(()),
+        _ => Err(io::Error::other("more follows the last record")),
     }
 }
 

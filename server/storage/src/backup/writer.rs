@@ -2,7 +2,8 @@ use std::io::{self, Write};
 
 use sha2::{Digest as _, Sha256};
 
-use super::{CLOSING, END, FORMAT, MAGIC, MAX_FIELD_BYTES, MAX_META_BYTES};
+use super::{CLOSING, FORMAT, MAGIC, MAX_META_BYTES};
+use crate::pairs::{END, MAX_FIELD_BYTES};
 
 /// Speed matters more than size: a leader writes this while it serves.
 const LEVEL: i32 = 1;

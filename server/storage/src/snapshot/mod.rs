@@ -16,7 +16,3 @@ pub use writer::SnapshotWriter;
 
 const MAGIC: &[u8; 8] = b"KRKNSNAP";
 const FORMAT: u32 = 1;
-/// In the place of a key's length: no more records.
-const END: u32 = u32::MAX;
-/// Longest key or value that is believed, in bytes.
-const MAX_FIELD_BYTES: u32 = 64 * 1024 * 1024;

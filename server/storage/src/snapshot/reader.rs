@@ -1,24 +1,21 @@
 use std::{
     fs::File,
-    io::{BufReader, Read},
+    io::{self, BufReader, Read},
     path::{Path, PathBuf},
 };
 
-use super::{END, FORMAT, MAGIC, MAX_FIELD_BYTES};
-use crate::{FileError, SnapshotError};
-
-/// One record's key and value.
-type KeyAndValue = (Vec<u8>, Vec<u8>);
+use super::{FORMAT, MAGIC};
+use crate::{
+    FileError, SnapshotError,
+    pairs::{MAX_FIELD_BYTES, Pair, Pairs},
+};
 
 /// Reads a snapshot record by record. A damaged one ends with an error, at the latest after its last record, so
 /// nothing that was read may be used before the iterator has ended without one.
 pub struct SnapshotReader {
-    body: zstd::Decoder<'static, BufReader<File>>,
+    pairs: Pairs<Summed>,
     path: PathBuf,
     meta: Vec<u8>,
-    checksum: crc32fast::Hasher,
-    count: u64,
-    ended: bool,
 }
 
 impl SnapshotReader {
@@ -28,13 +25,11 @@ impl SnapshotReader {
         let mut file = BufReader::new(file);
         let meta = read_head(&mut file, path)?;
         let body = zstd::Decoder::with_buffer(file).map_err(FileError::of("read", path))?;
+        let checksum = crc32fast::Hasher::new();
         Ok(Self {
-            body,
+            pairs: Pairs::new(Summed { body, checksum }, Summed::verify),
             path: path.into(),
             meta,
-            checksum: crc32fast::Hasher::new(),
-            count: 0,
-            ended: false,
         })
     }
 
@@ -42,77 +37,43 @@ impl SnapshotReader {
     pub fn meta(&self) -> &[u8] {
         &self.meta
     }
+}
 
-    fn next_record(&mut self) -> Result<Option<KeyAndValue>, SnapshotError> {
-        let key_bytes = self.read_u32()?;
-        if key_bytes == END {
-            self.verify_end()?;
-            return Ok(None);
-        }
-        let value_bytes = self.read_u32()?;
-        if key_bytes > MAX_FIELD_BYTES || value_bytes > MAX_FIELD_BYTES {
-            return Err(self.damaged("its length is beyond the limit"));
-        }
-        let key = self.read_bytes(key_bytes)?;
-        let value = self.read_bytes(value_bytes)?;
-        self.count += 1;
-        Ok(Some((key, value)))
-    }
+impl Iterator for SnapshotReader {
+    type Item = Result<Pair, SnapshotError>;
 
-    fn verify_end(&mut self) -> Result<(), SnapshotError> {
-        let mut count = [0; 8];
-        self.read_exact(&mut count)?;
-        let found = self.checksum.clone().finalize();
-        let mut checksum = [0; 4];
-        self.read_exact(&mut checksum)?;
-        if u64::from_le_bytes(count) != self.count {
-            return Err(self.damaged("records are missing"));
-        }
-        if u32::from_le_bytes(checksum) != found {
-            return Err(self.damaged("the content does not match its checksum"));
-        }
-        Ok(())
-    }
-
-    fn read_u32(&mut self) -> Result<u32, SnapshotError> {
-        let mut bytes = [0; 4];
-        self.read_exact(&mut bytes)?;
-        Ok(u32::from_le_bytes(bytes))
-    }
-
-    fn read_bytes(&mut self, length: u32) -> Result<Vec<u8>, SnapshotError> {
-        let mut bytes = vec![0; length as usize];
-        self.read_exact(&mut bytes)?;
-        Ok(bytes)
-    }
-
-    fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), SnapshotError> {
-        self.body
-            .read_exact(bytes)
-            .map_err(|error| self.damaged(&error.to_string()))?;
-        self.checksum.update(bytes);
-        Ok(())
-    }
-
-    fn damaged(&self, reason: &str) -> SnapshotError {
-        SnapshotError::Damaged {
+    fn next(&mut self) -> Option<Self::Item> {
+        let pair = self.pairs.next()?;
+        Some(pair.map_err(|error| SnapshotError::Damaged {
             file: self.path.clone(),
-            what: format!("record {}", self.count),
-            reason: reason.into(),
+            what: self.pairs.place(),
+            reason: error.to_string(),
+        }))
+    }
+}
+
+/// The body, with the checksum of what was read of it.
+struct Summed {
+    body: zstd::Decoder<'static, BufReader<File>>,
+    checksum: crc32fast::Hasher,
+}
+
+impl Summed {
+    fn verify(&mut self) -> io::Result<()> {
+        let mut stored = [0; 4];
+        self.body.read_exact(&mut stored)?;
+        match u32::from_le_bytes(stored) == self.checksum.clone().finalize() {
+            true => Ok(()),
+            false => Err(io::Error::other("the content does not match its checksum")),
         }
     }
 }
 
-impl Iterator for SnapshotReader {
-    type Item = Result<KeyAndValue, SnapshotError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.ended {
-            return None;
-        }
-        let record = self.next_record().transpose();
-        self.ended = !matches!(record, Some(Ok(_)));
-        record
+impl Read for Summed {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let read = self.body.read(bytes)?;
+        self.checksum.update(&bytes[..read]);
+        Ok(read)
     }
 }
 

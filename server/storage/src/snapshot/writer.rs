@@ -3,8 +3,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{END, FORMAT, MAGIC, paced::Paced};
-use crate::{FileError, SnapshotError};
+use super::{FORMAT, MAGIC, paced::Paced};
+use crate::{FileError, SnapshotError, pairs::END};
 
 /// Speed matters more than size: the leader writes this while it serves.
 const LEVEL: i32 = 1;
