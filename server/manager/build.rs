@@ -1,5 +1,37 @@
-//! The embedded dashboard is part of the program: rebuild when it changes.
+//! Finds the dashboard to embed: the one in `web/dist`, or else one that is built here.
+
+use std::{env, path::PathBuf};
 
 fn main() {
-    println!("cargo::rerun-if-changed=../../web/dist");
+    println!("cargo::rerun-if-changed=build.rs");
+    let dist = directory("OUT_DIR").join("dist");
+    #[cfg(feature = "dashboard")]
+    let dist = find_or_build(dist);
+    println!("cargo::rustc-env=DASHBOARD_DIR={}", dist.display());
+}
+
+fn directory(variable: &str) -> PathBuf {
+    env::var_os(variable).expect("cargo sets it").into()
+}
+
+#[cfg(feature = "dashboard")]
+fn find_or_build(dist: PathBuf) -> PathBuf {
+    let root = directory("CARGO_MANIFEST_DIR").join("../..");
+    let built = root.join("web/dist");
+    if built.join("index.html").is_file() {
+        println!("cargo::rerun-if-changed=../../web/dist");
+        return built;
+    }
+    println!("cargo::rerun-if-changed=../../web");
+    println!("cargo::rerun-if-changed=../api");
+    if !krakend_web_build::can_compile() {
+        println!(
+            "cargo::error=the dashboard needs a WebAssembly target: run `rustup target add wasm32-unknown-unknown`, or leave the dashboard out with `--no-default-features`"
+        );
+    } else if let Err(error) = krakend_web_build::build(&root, &dist, false) {
+        // Cargo shows the compiler's messages only for a script that fails.
+        eprintln!("{error:#}; `--no-default-features` leaves the dashboard out");
+        std::process::exit(1);
+    }
+    dist
 }

@@ -3,15 +3,19 @@
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
-use crate::{build, krakend, setup};
+use crate::{build, krakend, run, setup, web};
+
+const PROFILE: &str = "demo";
+const MANAGER: &str = "krakend-cluster-manager";
 
 /// What `cargo xtask demo` was asked for.
 #[derive(Clone, Debug, clap::Args)]
 pub struct DemoArgs {
-    /// What serves the traffic [default: a real KrakenD when there is one, else embedded]
+    /// What serves the traffic [default: a real KrakenD if one is installed, else embedded]
     #[arg(long, value_enum)]
     gateway: Option<Gateway>,
     /// Nodes to start; the licence is for exactly as many
@@ -36,22 +40,33 @@ enum Gateway {
 /// # Errors
 /// Something is missing or does not build.
 pub fn run(args: &DemoArgs) -> Result<()> {
-    eprintln!("[1/3] looking for what is needed");
-    setup::run()?;
-    eprintln!("[2/3] building dashboard and programs; a first build takes some minutes");
-    build::run(&build::BuildArgs::default())?;
-    eprintln!("[3/3] starting");
-    let krakend = krakend::ensure()?;
-    let gateway = match args.gateway {
-        Some(Gateway::Krakend) if krakend.is_none() => bail!(
-            "there is no krakend, and no go to build one: install either, or take --gateway embedded"
-        ),
-        Some(Gateway::Krakend) => "krakend",
-        Some(Gateway::Embedded) => "embedded",
-        None if krakend.is_some() => "krakend",
-        None => "embedded",
-    };
-    let bin_dir = build::bin_dir()?;
+    let started = Instant::now();
+    let step = |text| eprintln!("{text} ({} s so far)", started.elapsed().as_secs());
+    let bin_dir = build::bin_dir()?.with_file_name(PROFILE);
+    if !bin_dir.join(MANAGER).exists() {
+        eprintln!(
+            "The first run builds everything: about 10 minutes on two cores. Later runs start in seconds."
+        );
+    }
+    step("[1/4] checking the tools");
+    setup::for_demo(args.once)?;
+    let krakend = match args.gateway {
+Some(Gateway::Krakend) => Some(krakend::ensure()?.context("found neither krakend nor Go to build it: install one of them, or use --gateway embedded")?),
+Some(Gateway::Embedded) => None,
+None => krakend::installed(),
+};
+    let gateway = krakend.as_ref().map_or("embedded", |_| "krakend");
+    step("[2/4] building the dashboard and the node");
+    // Side by side, because the dashboard's last minutes keep only one core busy.
+    let dashboard = std::thread::spawn(|| web::run(&web::WebArgs::default()));
+    let others = compile(&["krakend-node", "scenario"]);
+    dashboard
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    others?;
+    step("[3/4] building the manager");
+    compile(&[MANAGER])?;
+    step("[4/4] starting");
     let mut scenario = Command::new(bin_dir.join("scenario"));
     scenario
         .args([
@@ -74,4 +89,17 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     // In this process's place: Ctrl-C then reaches the one that has something to end.
     let error = scenario.exec();
     bail!("start {}: {error}", bin_dir.join("scenario").display())
+}
+
+/// Always of the same packages: another choice would build dependencies again with other features.
+fn compile(programs: &[&str]) -> Result<()> {
+    let mut cargo = run::cargo_command();
+    cargo.args(["build", "--locked", "--profile", PROFILE]);
+    for package in [MANAGER, "krakend-node", "jepsen-like-tests"] {
+        cargo.args(["--package", package]);
+    }
+    for program in programs {
+        cargo.args(["--bin", program]);
+    }
+    run::run(&mut cargo)
 }

@@ -8,15 +8,20 @@ use crate::{golang, run};
 
 const VERSION_FLAG: &str = "-X github.com/luraproject/lura/v2/core.KrakendVersion=2.13.8";
 
+/// The one that `KRAKEND_BIN` names, or one on the `PATH`.
+pub fn installed() -> Option<PathBuf> {
+    let named = std::env::var_os("KRAKEND_BIN")
+        .map(PathBuf::from)
+        .filter(|path| path.is_file());
+    named.or_else(|| run::on_path("krakend"))
+}
+
 /// Where it is, building it when that can be done; nothing when there is neither KrakenD nor Go.
 ///
 /// # Errors
 /// The build fails.
 pub fn ensure() -> Result<Option<PathBuf>> {
-    let named = std::env::var_os("KRAKEND_BIN")
-        .map(PathBuf::from)
-        .filter(|path| path.is_file());
-    if let Some(found) = named.or_else(|| run::on_path("krakend")) {
+    if let Some(found) = installed() {
         return Ok(Some(found));
     }
     golang::ensure(&golang::Program {

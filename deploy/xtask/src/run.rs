@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+pub use krakend_web_build::cache_dir;
 
 /// The repository.
 pub fn root() -> PathBuf {
@@ -78,20 +79,6 @@ pub fn on_path(name: &str) -> Option<PathBuf> {
 /// Whether this is a CI machine, where what cannot be tested is a failure.
 pub fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|ci| ci == "true")
-}
-
-/// `$XDG_CACHE_HOME` or `~/.cache`, then `krakend-cluster-manager`: what takes long and outlives a clone.
-///
-/// # Errors
-/// Neither is known.
-pub fn cache_dir() -> Result<PathBuf> {
-    let named = std::env::var_os("XDG_CACHE_HOME")
-        .filter(|dir| !dir.is_empty())
-        .map(PathBuf::from);
-    let base = named.or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
-    Ok(base
-        .context("neither XDG_CACHE_HOME nor HOME is set: set one")?
-        .join("krakend-cluster-manager"))
 }
 
 fn shown(command: &Command) -> String {

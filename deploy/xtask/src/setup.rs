@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail};
+use krakend_web_build::can_compile as has_wasm;
 
 use crate::{
     axe, contract,
@@ -83,6 +84,22 @@ const NEEDS: [Need; 9] = [
 /// Not root, or an installation fails; the message is the command to run.
 pub fn run() -> Result<()> {
     ensure(true)
+}
+
+/// Installs only what a build needs, and a browser if that is asked for.
+///
+/// # Errors
+/// See [`run`].
+pub fn for_demo(with_browser: bool) -> Result<()> {
+    let is_browser = |need: &Need| need.packages[0].starts_with("chromium");
+    let wanted = NEEDS
+        .iter()
+        .filter(|need| need.required || (with_browser && is_browser(need)));
+    let missing: Vec<&Need> = wanted.filter(|need| !(need.there)()).collect();
+    match missing.is_empty() {
+        true => Ok(()),
+        false => install(&missing, true),
+    }
 }
 
 /// Like [`run`]; unless `all`, what is missing and not required is said and left out.
@@ -179,25 +196,6 @@ fn add_rustup_target() -> bool {
         .stdout(std::io::stderr())
         .status();
     status.is_ok_and(|status| status.success()) && has_wasm()
-}
-
-fn has_wasm() -> bool {
-    let libraries = run::output(
-        "rustc",
-        &[
-            "--print",
-            "target-libdir",
-            "--target",
-            "wasm32-unknown-unknown",
-        ],
-    );
-    let debian = [
-        "/usr/bin/rustc",
-        "/usr/bin/cargo",
-        "/usr/lib/rustlib/src/rust/library/std/Cargo.toml",
-    ];
-    libraries.is_some_and(|dir| Path::new(&dir).is_dir())
-        || debian.iter().all(|path| Path::new(path).exists())
 }
 
 fn has_chromium() -> bool {

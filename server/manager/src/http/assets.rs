@@ -12,11 +12,11 @@ use rust_embed::RustEmbed;
 use super::{Api, SECURITY_POLICY, compression::accepts_gzip, problem::Failure};
 
 #[derive(RustEmbed)]
-#[folder = "$CARGO_MANIFEST_DIR/../../web/dist"]
+#[folder = "$DASHBOARD_DIR"]
 #[allow_missing = true]
 struct Dashboard;
 
-const NOT_BUILT: &str = "The dashboard was not built into this program: run `cargo xtask web`, then build it again. The API is under /v1.\n";
+const NOT_BUILT: &str = "This manager was built without the dashboard (`--no-default-features`). The API is under /v1.\n";
 
 pub async fn serve(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMap) -> Response {
     let mut response = file(&uri, &headers);

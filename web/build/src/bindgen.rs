@@ -78,14 +78,11 @@ pub fn ensure(root: &Path, cache: &Path) -> Result<Bindgen> {
     std::fs::write(dir.join("Cargo.toml"), manifest)
         .context("write the manifest of wasm-bindgen's program")?;
     std::fs::write(dir.join("src/main.rs"), MAIN).context("write wasm-bindgen's program")?;
-    let mut cargo = Command::new("cargo");
+    let mut cargo = crate::cargo("cargo");
     cargo
         .current_dir(&dir)
         .args(["build", "--release", "--target-dir"])
         .arg(dir.join("target"));
-    for name in ["CARGO_TARGET_DIR", "RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"] {
-        cargo.env_remove(name);
-    }
     super::run_tool(&mut cargo, "build wasm-bindgen")?;
     Ok(Bindgen { program })
 }

@@ -58,32 +58,20 @@ impl Toolchain {
         digest.iter().take(6).map(|b| format!("{b:02x}")).collect()
     }
 
-    /// Cargo, ready for its arguments. Flags of the surrounding build do not reach it: they would make it build everything anew.
+    /// Cargo, ready for its arguments.
     #[must_use]
     pub fn cargo(&self) -> Command {
-        let mut cargo = match self {
-            Self::Plain { .. } => Command::new("cargo"),
+        match self {
+            Self::Plain { .. } => crate::cargo("cargo"),
             Self::Debian { linker, .. } => {
-                let mut cargo = Command::new(DEBIAN_CARGO);
+                let mut cargo = crate::cargo(DEBIAN_CARGO);
                 // `-Zbuild-std` is unstable, and Debian's compiler is a stable one.
                 cargo.env("RUSTC_BOOTSTRAP", "1").env("RUSTC", DEBIAN_RUSTC);
                 cargo.arg("-Zbuild-std=std,panic_abort").arg("--config");
                 cargo.arg(format!("target.{TARGET}.linker=\"{}\"", linker.display()));
                 cargo
             }
-        };
-        for name in [
-            "RUSTFLAGS",
-            "CARGO_ENCODED_RUSTFLAGS",
-            "CARGO_TARGET_DIR",
-            "CARGO_BUILD_TARGET",
-            "CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS",
-            "RUSTC_WRAPPER",
-            "LD_LIBRARY_PATH",
-        ] {
-            cargo.env_remove(name);
         }
-        cargo
     }
 }
 

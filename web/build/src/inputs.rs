@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 
 const STAMP: &str = ".inputs";
 /// Everything that goes into the dashboard, and the tool that builds it.
-const FOLDERS: [&str; 3] = ["web", "server/api", "deploy/xtask/src/web"];
-const FILES: [&str; 3] = ["Cargo.toml", "Cargo.lock", "deploy/xtask/src/web.rs"];
+const FOLDERS: [&str; 2] = ["web", "server/api"];
+const FILES: [&str; 2] = ["Cargo.toml", "Cargo.lock"];
 
 /// Digest over names and contents of all inputs.
 ///

@@ -1,0 +1,191 @@
+//! Builds the dashboard, for `cargo xtask web` and for the manager's build script.
+//!
+//! Cargo compiles `krakend-web` for `wasm32-unknown-unknown`, wasm-bindgen writes the JavaScript around it, wasm-opt shrinks it when
+//! it is there, and the files get names with a digest of their content. What takes long (the standard library, the dependencies,
+//! wasm-bindgen) is kept under the user's cache directory, so a fresh clone builds only the dashboard itself.
+
+mod bindgen;
+mod bundle;
+mod inputs;
+mod toolchain;
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail};
+
+pub use bundle::read_manifest;
+
+/// The oldest wasm-opt that is used. Release 108 exports the wrong table where a module has two, and the page stays empty.
+const WASM_OPT_RELEASE: u32 = 116;
+
+/// The crates of this repository that the dashboard consists of.
+const OWN: [&str; 2] = ["krakend-web", "krakend-api"];
+
+/// Builds the dashboard of the repository `root` into `dist`, unless that is up to date.
+///
+/// # Errors
+/// A missing tool (the message names the command that installs it), or a failed build.
+pub fn build(root: &Path, dist: &Path, force: bool) -> Result<()> {
+    let started = Instant::now();
+    let digest = inputs::digest(root)?;
+    if !force && inputs::is_current(dist, &digest) {
+        eprintln!("dashboard: up to date");
+        return Ok(());
+    }
+    let toolchain = toolchain::find()?;
+    let cache = cache_dir()?;
+    let _turn = take_turn(&cache)?;
+    let bindgen = bindgen::ensure(root, &cache)?;
+    let wasm = compile(root, &toolchain, &cache)?;
+    let work = tempfile_dir(&cache)?;
+    bindgen.generate(&wasm, &work)?;
+    shrink(&work.join("app_bg.wasm"))?;
+    bundle::write(&root.join("web"), &work, dist)?;
+    inputs::store(dist, &digest)?;
+    std::fs::remove_dir_all(&work).with_context(|| format!("remove {}", work.display()))?;
+    eprintln!(
+        "dashboard: built in {:.0} s",
+        started.elapsed().as_secs_f32()
+    );
+    Ok(())
+}
+
+/// `$XDG_CACHE_HOME` or `~/.cache`, then `krakend-cluster-manager`: what takes long and outlives a clone.
+///
+/// # Errors
+/// Neither is known.
+pub fn cache_dir() -> Result<PathBuf> {
+    let named = std::env::var_os("XDG_CACHE_HOME")
+        .filter(|dir| !dir.is_empty())
+        .map(PathBuf::from);
+    let base = named.or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
+    Ok(base
+        .context("neither XDG_CACHE_HOME nor HOME is set: set one")?
+        .join("krakend-cluster-manager"))
+}
+
+/// Whether this machine has a compiler for the dashboard.
+pub fn can_compile() -> bool {
+    toolchain::find().is_ok()
+}
+
+/// All clones build in one directory, one after the other.
+fn take_turn(cache: &Path) -> Result<File> {
+    let path = cache.join("web.lock");
+    let file = std::fs::create_dir_all(cache).and_then(|()| File::create(&path));
+    file.and_then(|file| file.lock().map(|()| file))
+        .with_context(|| format!("lock {}", path.display()))
+}
+
+/// A cargo that the surrounding build does not reach: its flags would make this one build everything anew, or for another target.
+fn cargo(program: &str) -> Command {
+    const INHERITED: [&str; 10] = [
+        "RUSTFLAGS",
+        "RUSTC_WRAPPER",
+        "RUSTC_WORKSPACE_WRAPPER",
+        "CARGO_ENCODED_RUSTFLAGS",
+        "CARGO_TARGET_",
+        "CARGO_BUILD_TARGET",
+        "CARGO_CFG_",
+        "CARGO_FEATURE_",
+        "CARGO_PROFILE_",
+        "LD_LIBRARY_PATH",
+    ];
+    let mut cargo = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if INHERITED.iter().any(|prefix| text.starts_with(prefix)) {
+            cargo.env_remove(&name);
+        }
+    }
+    cargo
+}
+
+fn tempfile_dir(cache: &Path) -> Result<PathBuf> {
+    let dir = cache.join(format!("web-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+    Ok(dir)
+}
+
+fn compile(root: &Path, toolchain: &toolchain::Toolchain, cache: &Path) -> Result<PathBuf> {
+    let target_dir = cache.join(format!("wasm-{}", toolchain.key()));
+    if !target_dir.is_dir() {
+        eprintln!(
+            "dashboard: first build with this compiler; it takes some minutes, later ones seconds"
+        );
+    }
+    // All clones build here, and cargo tells by files' times whether a crate changed: another clone's may pass for this one's.
+    let mut cargo = toolchain.cargo();
+    cargo
+        .current_dir(root)
+        .args(["clean", "--quiet", "--profile", "web"])
+        .args(["--target", toolchain::TARGET, "--target-dir"])
+        .arg(&target_dir);
+    for package in OWN {
+        cargo.args(["--package", package]);
+    }
+    run_tool(&mut cargo, "forget the dashboard's last build")?;
+    let mut cargo = toolchain.cargo();
+    cargo
+        .current_dir(root)
+        .args(["build", "--package", "krakend-web", "--profile", "web"])
+        .args(["--target", toolchain::TARGET, "--target-dir"])
+        .arg(&target_dir);
+    run_tool(&mut cargo, "build the dashboard")?;
+    Ok(target_dir
+        .join(toolchain::TARGET)
+        .join("web/krakend-web.wasm"))
+}
+
+/// Shrinks the module in place. Without wasm-opt it stays a little larger, and works the same.
+fn shrink(wasm: &Path) -> Result<()> {
+    let Some(release) = wasm_opt_release() else {
+        eprintln!("dashboard: no wasm-opt on the PATH, the module stays a little larger");
+        return Ok(());
+    };
+    if release < WASM_OPT_RELEASE {
+        eprintln!(
+            "dashboard: wasm-opt {release} is too old (from {WASM_OPT_RELEASE} on), the module stays a little larger"
+        );
+        return Ok(());
+    }
+    // The features that rustc uses by default for this target.
+    let features = [
+        "bulk-memory",
+        "mutable-globals",
+        "multivalue",
+        "nontrapping-float-to-int",
+        "reference-types",
+        "sign-ext",
+    ];
+    let mut tool = Command::new("wasm-opt");
+    tool.arg("-Oz")
+        .args(features.map(|f| format!("--enable-{f}")))
+        .arg(wasm)
+        .arg("-o")
+        .arg(wasm);
+    run_tool(&mut tool, "shrink the module")
+}
+
+/// The number in `wasm-opt version 108`.
+fn wasm_opt_release() -> Option<u32> {
+    let out = Command::new("wasm-opt").arg("--version").output().ok()?;
+    let text = String::from_utf8_lossy(&out.stdout).into_owned();
+    text.split_whitespace().find_map(|word| word.parse().ok())
+}
+
+/// Runs a tool with its output passed on to standard error.
+fn run_tool(tool: &mut Command, purpose: &str) -> Result<()> {
+    let name = tool.get_program().to_string_lossy().into_owned();
+    let status = tool
+        .stdout(std::io::stderr())
+        .status()
+        .with_context(|| format!("{purpose}: {name} could not be started"))?;
+    if !status.success() {
+        bail!("{purpose}: {name} ended with {status}; its messages are above");
+    }
+    Ok(())
+}
