@@ -55,6 +55,10 @@ pub enum EventKind {
     NodeMoved,
     VersionsPruned,
     FleetRemoved,
+    AlarmRaised,
+    AlarmCleared,
+    ManagerUnreachable,
+    ManagerReachable,
     /// Written by a newer manager; `message` still says what happened.
     #[serde(other)]
     Other,
@@ -74,6 +78,7 @@ pub struct Event {
     pub fleet: Option<String>,
     /// Node or manager that it is about.
     pub subject_id: Option<String>,
+    /// Its name, or the kind of an alarm.
     pub subject_name: Option<String>,
     /// Version number, where it is about one.
     pub version: Option<u64>,

@@ -5,8 +5,8 @@ use uuid::Uuid;
 use crate::{
     AuditActor, BackupReport, Chunk, Digest, FileDrift, FleetName, GatewayKind, GossipKeyId,
     GossipKeyRecord, JoinTokenRecord, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
-    NodeCertificate, NodeId, NodeState, RELEASED_LEVEL, Sample, SampleStream, SecretId, TokenId,
-    TokenRecord, TokenScope,
+    NodeCertificate, NodeId, NodeState, RELEASED_LEVEL, Sample, SampleStream, SecretId,
+    TROUBLE_LEVEL, TokenId, TokenRecord, TokenScope, Trouble,
 };
 
 /// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
@@ -272,6 +272,11 @@ pub enum Command {
         gateway: GatewayKind,
         by: String,
     },
+    /// A trouble has begun, with this description, or it has ended.
+    ReportTrouble {
+        trouble: Trouble,
+        message: Option<String>,
+    },
 }
 
 impl Command {
@@ -279,6 +284,7 @@ impl Command {
     pub fn needs_level(&self) -> u32 {
         match self {
             Self::DeclareFleet { .. } => 11,
+            Self::ReportTrouble { .. } => TROUBLE_LEVEL,
             Self::ConfirmClock { .. }
             | Self::ResetClock { .. }
             | Self::ReportClock { .. }

@@ -71,4 +71,8 @@ pub enum EventKind {
     NodeMoved,
     VersionsPruned,
     FleetRemoved,
+    AlarmRaised,
+    AlarmCleared,
+    ManagerUnreachable,
+    ManagerReachable,
 }

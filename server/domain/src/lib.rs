@@ -28,6 +28,7 @@ mod state;
 mod statistics;
 mod token;
 mod topic;
+mod trouble;
 mod version;
 
 pub use audit::{AuditActor, AuditAnchor, AuditBroken, AuditRecord, AuditVia};
@@ -79,6 +80,7 @@ pub use statistics::{
 };
 pub use token::{JoinRole, JoinTokenRecord, Role, TokenRecord, TokenScope};
 pub use topic::{Changes, Topic};
+pub use trouble::{TROUBLE_LEVEL, Trouble, TroubleWatch};
 pub use version::VersionRecord;
 
 /// Highest feature level that this program supports: the newest commands and formats that it can apply.

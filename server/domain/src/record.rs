@@ -66,6 +66,7 @@ pub enum RecordKey {
     FormerNode(NodeId),
     /// Which gateway a fleet is meant for, from feature level 11 on.
     FleetGateway(FleetName),
+    Troubles,
 }
 
 /// A persisted record that cannot be read.

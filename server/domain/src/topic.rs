@@ -68,6 +68,7 @@ impl Topic {
             | RecordKey::SeriesMeta
             | RecordKey::AuditAnchor
             | RecordKey::RemovedManagers
+            | RecordKey::Troubles
             | RecordKey::Changes => None,
         }
     }

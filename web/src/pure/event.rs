@@ -6,7 +6,7 @@ use super::chart::{Moment, MomentKind};
 use super::clock;
 
 /// Names of the messages on the event stream that carry an [`Event`].
-pub const STREAM_KINDS: [&str; 51] = [
+pub const STREAM_KINDS: [&str; 55] = [
     "group_formed",
     "manager_joined",
     "leader_elected",
@@ -57,6 +57,10 @@ pub const STREAM_KINDS: [&str; 51] = [
     "node_lease_ended",
     "node_moved",
     "versions_pruned",
+    "alarm_raised",
+    "alarm_cleared",
+    "manager_unreachable",
+    "manager_reachable",
     "other",
 ];
 
@@ -90,12 +94,14 @@ pub enum Mark {
 pub fn mark(kind: EventKind) -> Mark {
     match kind {
         EventKind::LeaderElected | EventKind::LeadershipTransferred => Mark::Leader,
-        EventKind::ManagerJoined | EventKind::ManagerPromoted | EventKind::ManagerMoved => {
-            Mark::Follower
-        }
+        EventKind::ManagerJoined
+        | EventKind::ManagerPromoted
+        | EventKind::ManagerReachable
+        | EventKind::ManagerMoved => Mark::Follower,
         EventKind::NodeJoined | EventKind::NodeActive => Mark::Active,
         EventKind::NodeUnreachable => Mark::Unreachable,
         EventKind::NodeDown => Mark::Down,
+        EventKind::ManagerUnreachable => Mark::ManagerUnreachable,
         EventKind::NodeRemoved | EventKind::ManagerRemoved => Mark::Removed,
         EventKind::NodeRefused | EventKind::VersionRefused => Mark::Refused,
         EventKind::VersionPublished => Mark::Published,
@@ -106,6 +112,7 @@ pub fn mark(kind: EventKind) -> Mark {
         | EventKind::GatewayRestartFailed
         | EventKind::NodeLeaseEnded
         | EventKind::NodeMoved
+        | EventKind::AlarmRaised
         | EventKind::DriftFound => Mark::Unreachable,
         EventKind::GroupFormed
         | EventKind::GroupRestored
@@ -132,6 +139,7 @@ pub fn mark(kind: EventKind) -> Mark {
         | EventKind::NodeDrained
         | EventKind::NodeUndrained
         | EventKind::GatewayRestarted
+        | EventKind::AlarmCleared
         | EventKind::DriftGone
         | EventKind::StatisticsWindow
         | EventKind::Other => Mark::Dot,

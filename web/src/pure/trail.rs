@@ -35,7 +35,14 @@ pub struct Row {
 }
 
 /// Kinds of rows, for the filter.
-pub const KINDS: [&str; 5] = ["node", "configuration", "group", "licence", "token"];
+pub const KINDS: [&str; 6] = [
+    "node",
+    "configuration",
+    "group",
+    "licence",
+    "token",
+    "alarm",
+];
 
 /// What the reader wants to see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -237,6 +244,7 @@ pub fn kind(kind: EventKind) -> &'static str {
         | EventKind::LicenseUnverified
         | EventKind::LicenseVerified => "licence",
         EventKind::TokenCreated | EventKind::TokenRevoked => "token",
+        EventKind::AlarmRaised | EventKind::AlarmCleared => "alarm",
         _ => "group",
     }
 }

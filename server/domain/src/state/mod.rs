@@ -33,6 +33,7 @@ mod staging;
 mod summary;
 mod tokens;
 mod transaction;
+mod troubles;
 
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,7 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::{OrdMap, Vector};
+use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -50,7 +51,7 @@ use crate::{
     Event, FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, IdempotencyRecord,
     JoinTokenRecord, Keyring, LicenseNotes, LicenseRecord, LicenseState, LogEntry, ManagerId,
     ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote, Outcome, RecentSample,
-    Rejected, SecretRecord, SeriesMeta, StagedBody, TokenId, TokenRecord, TokenScope,
+    Rejected, SecretRecord, SeriesMeta, StagedBody, TokenId, TokenRecord, TokenScope, Trouble,
     VersionRecord, WindowKey, statistics::NodeWindow,
 };
 use node_table::NodeTable;
@@ -105,6 +106,8 @@ pub struct ClusterState {
     pub(crate) former_nodes: OrdMap<NodeId, FormerNode>,
     /// As operators declared them.
     pub(crate) fleet_gateways: OrdMap<FleetName, GatewayKind>,
+    /// Those whose beginning was an event, and whose end was not yet.
+    pub(crate) troubles: OrdSet<Trouble>,
 }
 
 /// Facts about the state as a whole.
@@ -284,6 +287,9 @@ impl Transaction<'_> {
                 until_ms,
                 hold_seat,
             } => self.apply_return_lease(*node_id, *until_ms, *hold_seat),
+            Command::ReportTrouble { trouble, message } => {
+                self.apply_report_trouble(trouble, message.as_deref())
+            }
             Command::DeclareFleet { name, gateway, by } => {
                 self.apply_declare_fleet(name, *gateway, by)
             }

@@ -78,6 +78,7 @@ impl ClusterState {
             RecordKey::NodeMove(id) => self.moves.get(id).map(encode),
             RecordKey::FormerNode(id) => self.former_nodes.get(id).map(encode),
             RecordKey::FleetGateway(name) => self.fleet_gateways.get(name).map(encode),
+            RecordKey::Troubles => (!self.troubles.is_empty()).then(|| encode(&self.troubles)),
         }
     }
 
@@ -157,6 +158,7 @@ impl ClusterState {
                     .cloned()
                     .map(RecordKey::FleetGateway),
             )
+            .chain([RecordKey::Troubles])
     }
 
     /// Every record, grouped by kind, keys in order within it: two equal states give equal bytes.
@@ -269,6 +271,7 @@ impl ClusterState {
             RecordKey::FormerNode(id) => {
                 self.former_nodes.insert(*id, decode(&key, value)?);
             }
+            RecordKey::Troubles => self.troubles = decode(&key, value)?,
             RecordKey::FleetGateway(name) => {
                 self.fleet_gateways
                     .insert(name.clone(), decode(&key, value)?);

@@ -10,6 +10,7 @@ mod pruning;
 mod seat_counts;
 mod sharing;
 mod time;
+mod troubles;
 mod watching;
 
 use bytes::Bytes;

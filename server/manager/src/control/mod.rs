@@ -7,6 +7,7 @@ mod observe;
 mod pruning;
 mod reach;
 mod seeds;
+mod troubles;
 
 use std::{
     sync::{
@@ -39,6 +40,7 @@ use seeds::Seeds;
 pub use left_out::{alarm as left_out_alarm, left_out};
 pub use members::changed;
 pub use reach::stay_reachable;
+pub use troubles::report_troubles;
 
 const STEP: Duration = Duration::from_millis(250);
 const TICK: Duration = Duration::from_secs(60);

@@ -86,6 +86,7 @@ use crate::{
     watch::Watch,
 };
 
+pub use group::all_alarms;
 pub use known::answer as answer_known;
 pub use last_minutes::answer as answer_last_minutes;
 pub use present::license_of;

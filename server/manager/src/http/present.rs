@@ -313,5 +313,9 @@ fn event_kind(kind: EventKind) -> api::EventKind {
         EventKind::NodeMoved => api::EventKind::NodeMoved,
         EventKind::VersionsPruned => api::EventKind::VersionsPruned,
         EventKind::FleetRemoved => api::EventKind::FleetRemoved,
+        EventKind::AlarmRaised => api::EventKind::AlarmRaised,
+        EventKind::AlarmCleared => api::EventKind::AlarmCleared,
+        EventKind::ManagerUnreachable => api::EventKind::ManagerUnreachable,
+        EventKind::ManagerReachable => api::EventKind::ManagerReachable,
     }
 }

@@ -185,7 +185,7 @@ fn kind(key: &RecordKey) -> &'static str {
         | RecordKey::Window(_)
         | RecordKey::Series(_)
         | RecordKey::SeriesMeta => "statistics",
-        RecordKey::Event(..) => "events",
+        RecordKey::Event(..) | RecordKey::Troubles => "events",
         RecordKey::Idempotency(_) | RecordKey::IdempotencyAge(..) => "idempotency keys",
     }
 }

@@ -98,14 +98,21 @@ pub(super) fn of_a_former_node() -> Vec<Step> {
     [register, report, leave].into_iter().map(always).collect()
 }
 
-/// A fleet that has no nodes and is meant for KrakenD.
+/// A fleet that has no nodes and is meant for KrakenD, and an alarm.
 pub fn of_level_11() -> Vec<Step> {
     let declare = audited(Command::DeclareFleet {
         name: EMPTY.parse().expect("a name"),
         gateway: GatewayKind::Krakend,
         by: "admin".into(),
     });
-    vec![always(declare)]
+    let alarm = Command::ReportTrouble {
+        trouble: krakend_domain::Trouble::Alarm {
+            kind: "no-seat".into(),
+            fleet: None,
+        },
+        message: Some("no seat for 1 node".into()),
+    };
+    vec![always(declare), always(alarm)]
 }
 
 /// Its answer is kept for the key.

@@ -66,6 +66,7 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::NodeMove(_) => "node move",
         RecordKey::FormerNode(_) => "former node",
         RecordKey::FleetGateway(_) => "fleet's gateway",
+        RecordKey::Troubles => "troubles",
     }
 }
 
@@ -110,7 +111,7 @@ pub fn kinds_of(level: u32) -> Vec<&'static str> {
         "former node",
     ];
     if level >= 11 {
-        kinds.push("fleet's gateway");
+        kinds.extend(["fleet's gateway", "troubles"]);
     }
     kinds
 }
