@@ -204,7 +204,7 @@ async fn a_manager_whose_host_name_nobody_resolves_is_known_at_its_address() -> 
     let told = managers["managers"][0]["raft_address"].to_string();
     ensure!(told.contains(&manager.to_string()), "{managers}");
     let log = std::fs::read_to_string(hosts.home(0).join("log"))?;
-    ensure!(log.contains("is not resolved") && log.contains("`advertise`"));
+    ensure!(log.contains("cannot resolve") && log.contains("`advertise`"));
     Ok(())
 }
 

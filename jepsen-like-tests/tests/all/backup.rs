@@ -273,7 +273,7 @@ async fn damaged_files_are_refused(stage: &Stage, dir: &Path, file: &Path) -> Re
     for (content, word) in [
         (&content[..content.len() - 1], "incomplete"),
         (&flipped[..], "damaged"),
-        (&b"{}"[..], "no backup"),
+        (&b"{}"[..], "not a cluster backup"),
     ] {
         std::fs::write(&wrong, content)?;
         refused(stage, &["snapshot", "inspect", text(&wrong)?], word).await?;

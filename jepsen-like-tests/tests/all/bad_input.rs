@@ -192,7 +192,7 @@ async fn a_port_in_use_a_missing_and_an_open_secret_say_what_to_do() -> Result<(
     let missing = ["--settings", settings, "--listen-http", "192.0.2.1:9897"];
     let (code, text) = run("krakend-cluster-manager", &missing).await?;
     assert_eq!(code, 1, "{text}");
-    says(&text, &["192.0.2.1:9897", "no address of this machine"])
+    says(&text, &["192.0.2.1:9897", "not an address of this machine"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -345,7 +345,7 @@ async fn managers_with_different_secrets_do_not_form_a_group_and_say_why() -> Re
         let other = other.to_string();
         logs(
             manager,
-            &["1 of 2 managers are there", &other, "another group secret"],
+            &["1 of 2 managers are up", &other, "another group secret"],
         )
         .await?;
         assert!(!manager.admin_token().exists());

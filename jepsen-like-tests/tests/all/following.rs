@@ -274,9 +274,6 @@ async fn who_is_bound_to_a_fleet_sets_the_log_level_of_its_nodes_and_of_no_manag
     let mut of_manager = command(&group, &["log-level", "info"])?;
     let refused = of_manager.env("KRAKEND_CM_TOKEN", bound).output()?;
     let refused = String::from_utf8_lossy(&refused.stderr).into_owned();
-    ensure!(
-        refused.contains("changes what belongs to default only"),
-        "{refused}"
-    );
+    ensure!(refused.contains("may only change default"), "{refused}");
     Ok(())
 }

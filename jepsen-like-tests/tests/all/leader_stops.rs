@@ -129,3 +129,33 @@ async fn a_write_that_fails_while_the_leader_stops_is_taken_within_a_second() ->
     }
     bail!("most times a write was in vain for longer: {longest:?}")
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_death_and_the_return_of_a_leader_are_one_event_each() -> Result<()> {
+    let mut group = Group::start(3).await?;
+    let dead = group.whole().await?;
+    // Until a new group has raised its level, it has no such events.
+    until("the newest level", LIMIT, || async {
+        let level = group
+            .ask(dead, Ask::get("/v1/feature-level"))
+            .await?
+            .json()?;
+        Ok(match level["level"].as_u64() > Some(10) {
+            true => Seen::Yes(()),
+            false => Seen::No(level.to_string()),
+        })
+    })
+    .await?;
+    let (name, other) = (format!("manager-{}", dead + 1), (dead + 1) % 3);
+    group.kill(dead).await?;
+    group.messages(other, "manager_unreachable").await?;
+    group.restart(dead)?;
+    let back = group.messages(other, "manager_reachable").await?;
+    ensure!(back == [format!("{name} is reachable again")], "{back:?}");
+    let gone = group.messages(other, "manager_unreachable").await?;
+    ensure!(
+        gone == [format!("{name} is unreachable: no heartbeat")],
+        "{gone:?}"
+    );
+    Ok(())
+}

@@ -47,7 +47,7 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
         );
         pool.serves(at).await?;
         pool.log_says(at, "degrading to the free version").await?;
-        pool.log_says(at, "left the cluster: the free version serves on")
+        pool.log_says(at, "left the cluster: the free version keeps serving")
             .await?;
         let figures = pool.figures(at).await?;
         ensure!(
@@ -60,7 +60,7 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
         );
     }
     let table = pool.members_table(1).await?;
-    ensure!(table.contains("in no cluster"), "{table}");
+    ensure!(table.contains("not in a cluster"), "{table}");
     let shown = pool.status_table(1).await?;
     ensure!(shown.contains("free: the lease has ended"), "{shown}");
     ensure!(shown.contains("Serves      v1"), "{shown}");
@@ -282,7 +282,7 @@ async fn a_node_with_damaged_files_serves_and_finds_back() -> Result<()> {
     pool.damage(0, "lease.json")?;
     pool.restart(0).await?;
     pool.serves(0).await?;
-    pool.log_says(0, "written anew from its copy").await?;
+    pool.log_says(0, "restoring it from its copy").await?;
     pool.log_says(0, "the lease on disk is not accepted")
         .await?;
     pool.all_are("cluster", LIMIT).await?;

@@ -210,7 +210,7 @@ async fn what_is_wrong_with_a_licence_is_said_by_name_and_changes_nothing() -> R
         "{shown}"
     );
     let removed = says(&group, &["license", "remove"])?;
-    ensure!(removed.contains("the free limits hold"), "{removed}");
+    ensure!(removed.contains("the free limits apply"), "{removed}");
     let shown = says(&group, &["license", "show"])?;
     ensure!(shown.contains("no licence is installed"), "{shown}");
     let license = group.ask(0, Ask::get("/v1/license")).await?.ok()?.json()?;
@@ -236,7 +236,7 @@ async fn a_manager_with_another_key_than_the_others_decides_about_no_licence() -
         let refused = put(&group, at, &foreign).await?;
         problem(&refused, 422, "license-signature")?;
         let text = refused.json()?["detail"].to_string();
-        ensure!(text.contains(&format!("{name} would take it")), "{text}");
+        ensure!(text.contains(&format!("{name} would accept it")), "{text}");
     }
     ensure!(group.leader().await? == odd, "nothing was to be decided");
     put(&group, odd, &issuer.issue(&[])?).await?.ok()?;

@@ -98,10 +98,18 @@ async fn requests_for_endpoints_that_a_version_took_away_are_an_alarm_with_the_w
     let status = cli(&group, &["status"])?;
     ensure!(status.status.code() == Some(2), "{}", status.status);
 
+    let raised = group.messages(0, "alarm_raised").await?.join("\n");
+    ensure!(
+        raised.contains("alarm endpoints-gone raised: fleet default"),
+        "{raised}"
+    );
+
     let back = says(&group, &["config", "rollback", "--wait"])?;
     ensure!(back.contains("the content of v1 again"), "{back}");
     ask_gateway(&pool, "/orders/9", 5, 200).await?;
     self::alarm(&group, "endpoints-gone", false).await?;
+    let cleared = group.messages(0, "alarm_cleared").await?;
+    ensure!(cleared == ["alarm endpoints-gone cleared"], "{cleared:?}");
     Ok(())
 }
 

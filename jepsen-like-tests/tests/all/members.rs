@@ -225,8 +225,8 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
     let events = group.command(&["events", "--limit", "50"]).await?;
     for words in [
         "manager-4 is a voter",
-        "manager-4 was given the lead",
-        "manager-4 was removed: admin",
+        "admin made manager-4 the leader",
+        "admin removed manager-4",
     ] {
         ensure!(events.contains(words), "{words} is not in {events}");
     }
@@ -235,10 +235,12 @@ async fn a_fourth_manager_joins_by_token_leads_and_is_removed() -> Result<()> {
     until("it says who leads without it", LIMIT, || async {
         let ready = Ask::get("/readyz").send(out, LIMIT).await?;
         let text = String::from_utf8_lossy(&ready.body).into_owned();
-        Ok(match text.contains("leads the group, but") {
-            true => Seen::Yes(()),
-            false => Seen::No(text),
-        })
+        Ok(
+            match text.contains("leads the group according to gossip, but") {
+                true => Seen::Yes(()),
+                false => Seen::No(text),
+            },
+        )
     })
     .await?;
     // The token was good once.
@@ -392,7 +394,7 @@ async fn a_node_lands_in_the_fleet_of_its_join_token() -> Result<()> {
     ensure!(
         refused.status.as_u16() == 409
             && kind.is_some_and(|it| it.ends_with(":fleet-in-use"))
-            && detail.is_some_and(|it| it.contains("the fleet has 1 node(s): node. Move them")),
+            && detail.is_some_and(|it| it.contains("the fleet has 1 node: node. Move nodes")),
         "{problem}"
     );
     let list = group.command(&["fleets", "list"]).await?;

@@ -171,7 +171,7 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     let lines = log["lines"].as_array().context("lines")?;
     let restarted = lines.iter().any(|line| {
         let text = line["message"].as_str().unwrap_or_default();
-        line["source"] == "krakend-node" && text.contains("the gateway was restarted")
+        line["source"] == "krakend-node" && text.contains("an operator restarted the gateway")
     });
     ensure!(restarted && lines.len() <= 50, "{log}");
 

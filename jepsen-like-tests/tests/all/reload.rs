@@ -112,7 +112,7 @@ async fn reload(how: As, gateway: &str, krakend: Option<&Path>) -> Result<()> {
     hang_up(&node)?;
     let named = until("the broken file is named", LIMIT, || async {
         let said = std::fs::read_to_string(&log)?;
-        let line = said.lines().find(|line| line.contains("is not taken"));
+        let line = said.lines().find(|line| line.contains("cannot reload"));
         Ok(match line {
             Some(line) => Seen::Yes(line.to_owned()),
             None => Seen::No(said),

@@ -102,7 +102,7 @@ async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() ->
     std::fs::rename(&backups, backups.with_extension("away"))?;
     let failing = alarm(&stage, Some("backup-failing")).await?;
     let said = failing["message"].as_str().unwrap_or_default();
-    assert!(said.contains("backups is no directory"), "{said}");
+    assert!(said.contains("backups is not a directory"), "{said}");
     let log = std::fs::read_to_string(stage.managers[first].log())?;
     assert!(log.contains("no backup was written"));
     let metrics =

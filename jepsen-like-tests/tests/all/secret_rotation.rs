@@ -286,6 +286,6 @@ async fn certificates_renew_themselves_and_a_node_that_was_off_for_longer_comes_
     })
     .await?;
     stage.nodes[0].start()?;
-    until_logged(&stage.nodes[0].log(), "had run out and is renewed", 1).await?;
+    until_logged(&stage.nodes[0].log(), "renewed the expired certificate", 1).await?;
     stage.until_node_is(0, "active", LIMIT).await.map(drop)
 }

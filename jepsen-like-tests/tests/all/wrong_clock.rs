@@ -138,12 +138,9 @@ async fn the_operator_speaks_through_a_follower(group: &Group) -> Result<()> {
     let follower = group.follower().await?;
     let refused = says_through(group, follower, &["clock", "confirm"]);
     let refused = refused.err().context("there is no jump")?.to_string();
-    ensure!(
-        refused.contains("no jump of the clock is held"),
-        "{refused}"
-    );
+    ensure!(refused.contains("no clock jump to confirm"), "{refused}");
     let said = says_through(group, follower, &["clock", "reset"])?;
-    ensure!(said.contains("the group's time moved"), "{said}");
+    ensure!(said.contains("the group's time changed"), "{said}");
     Ok(())
 }
 

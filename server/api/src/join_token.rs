@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-/// Answer of `POST /v1/join-tokens`. The token is shown this once.
+/// Answer of `POST /v1/join-tokens`. The token is shown only once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NewJoinToken {

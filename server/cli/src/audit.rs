@@ -27,16 +27,16 @@ pub struct Filter {
     /// Only by this token or manager, by name
     #[arg(long)]
     actor: Option<String>,
-    /// Only this action, for instance publish
+    /// Only this action, for example publish
     #[arg(long)]
     action: Option<String>,
-    /// From this time on (RFC 3339), for instance 2026-11-21T10:00:00Z
+    /// Start time (RFC 3339), for example 2026-11-21T10:00:00Z
     #[arg(long)]
     from: Option<String>,
-    /// Up to this time (RFC 3339)
+    /// End time (RFC 3339)
     #[arg(long)]
     to: Option<String>,
-    /// Only where this is part of any text of the record, whatever the case
+    /// Only records that contain this text, ignoring case
     #[arg(short, long, value_name = "TEXT")]
     query: Option<String>,
 }
@@ -67,20 +67,20 @@ impl Filter {
 
 #[derive(Subcommand)]
 pub enum Audit {
-    /// The newest writes: who, what, before, after, from where
+    /// List recent writes: who, what, before, after, from where
     List {
         #[command(flatten)]
         filter: Filter,
         /// How many, at most 1,000
         #[arg(long, default_value_t = 50)]
         limit: u32,
-        /// Go on with what is written from now on, until Ctrl-C; with json an object a line
+        /// Follow new entries until Ctrl-C; with json, one object per line
         #[arg(short, long, conflicts_with = "watch")]
         follow: bool,
         #[command(flatten)]
         watch: Watch,
     },
-    /// The whole trail, oldest first, one JSON record a line, with the hashes that chain them
+    /// Export the whole trail, oldest first, one JSON record per line, with the hashes that chain them
     Export {
         #[command(flatten)]
         filter: Filter,
@@ -88,7 +88,7 @@ pub enum Audit {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Have the chain of hashes computed anew; ends with 1 when it does not hold
+    /// Verify the hash chain; exits with 1 if it is broken
     Verify,
 }
 
@@ -132,7 +132,7 @@ impl Audit {
                 match found.ok {
                     true => Ok(()),
                     false => bail!(
-                        "the audit trail does not hold: {}",
+                        "the audit trail fails verification: {}",
                         found.problem.unwrap_or_default()
                     ),
                 }

@@ -229,7 +229,8 @@ impl ApiClient {
             let packed = response.headers().contains_key("content-encoding");
             let body = Limited::new(response.into_body(), MAX_ANSWER).collect();
             let body = body.await;
-            let body = body.map_err(|error| format!("{server}: the answer broke off: {error}"))?;
+            let body =
+                body.map_err(|error| format!("{server}: the response was cut off: {error}"))?;
             let body = body.to_bytes();
             let body = match packed {
                 true => unpacked(&body).map_err(|error| format!("{server}: {error}"))?,

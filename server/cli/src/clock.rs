@@ -11,11 +11,11 @@ use super::{
 
 #[derive(Subcommand)]
 pub enum Clock {
-    /// The group's time, a jump that is held, and how far the managers' clocks are apart
+    /// Show the group's time, any unconfirmed jump, and the skew between managers
     Status(Watch),
-    /// A jump ahead was right: it becomes the time
+    /// Accept a forward jump as the group's time
     Confirm,
-    /// Set the group's time to the leader's clock, also back
+    /// Set the group's time to the leader's clock, even if that is earlier
     Reset,
 }
 
@@ -45,7 +45,7 @@ async fn set(client: &ApiClient, output: Output, path: &str) -> anyhow::Result<(
     print(&set, output, |set| {
         let text = |key: &str| set[key].as_str().unwrap_or_default().to_owned();
         format!(
-            "the group's time moved from {} to {}",
+            "the group's time changed from {} to {}",
             text("from"),
             text("to")
         )
@@ -70,7 +70,7 @@ fn table(clock: &api::Clock) -> String {
     for manager in &clock.managers {
         let ahead = match manager.ahead_ms {
             Some(ms) => format!("{ms:+} ms"),
-            None => "not known: it has not answered the leader".into(),
+            None => "unknown: it has not answered the leader".into(),
         };
         let off = if manager.off { "  OFF" } else { "" };
         lines.push(format!("{:<12} {ahead}{off}", manager.name));

@@ -15,9 +15,9 @@ use super::{
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Is the group healthy and if not why, who leads, how many managers can be lost, nodes, rollout, licence, alarms
+    /// Show the cluster's health: leader, fault tolerance, nodes, rollout, licence, alarms
     ///
-    /// Ends with 0 when it is healthy, with 2 when something wants an operator, with 1 when no manager is reached.
+    /// Exits with 0 if it is healthy, 2 if something needs attention, and 1 if no manager is reachable.
     Status(watch::Watch),
     /// Managers of the group: list, add, remove, promote, transfer-leadership
     #[command(args_conflicts_with_subcommands = true)]
@@ -41,11 +41,11 @@ pub enum Command {
     /// Configuration versions: publish, adopt, check, list, show, diff, rollback, export, wait
     #[command(subcommand)]
     Config(configuration::Config),
-    /// How far each node is with its fleet's newest version
+    /// Show each node's progress with its fleet's newest version
     Rollout(rollout::RolloutOf),
-    /// What happened, newest last
+    /// List events, newest last
     Events(looking::Events),
-    /// Requests, errors, latency and bytes by endpoint, and calls by backend, of the last hour or another time
+    /// Show requests, errors, latency and bytes by endpoint, and calls by backend, for the last hour or another range
     Stats(looking::Stats),
     /// Tokens for people and programs: create, list, revoke; for nodes that join: create-join, list-join
     #[command(subcommand)]
@@ -53,23 +53,23 @@ pub enum Command {
     /// The group's time, and managers whose clocks are wrong: status, confirm, reset
     #[command(subcommand)]
     Clock(clock::Clock),
-    /// What the group may use of a new version, once all managers run it: status, raise
+    /// Features to enable once all managers are upgraded: status, raise
     #[command(subcommand)]
     FeatureLevel(feature_level::FeatureLevel),
-    /// The group's secret and its exchange for a new one: status, rotate
+    /// The group secret and its rotation: status, rotate
     #[command(subcommand)]
     Secret(secret::Secret),
-    /// The keys that authenticate gossip: list, install, use, remove, while everything runs
+    /// The keys that authenticate gossip: list, install, use, remove, without downtime
     #[command(subcommand)]
     Keyring(keyring::Keyring),
     /// Who changed what: list, export, verify
     #[command(subcommand)]
     Audit(audit::Audit),
-    /// The newest log lines of the manager that is asked
+    /// Show a manager's recent log lines
     Log(logs::Lines),
-    /// Show how much the asked manager or a node logs, or change it until the next start
+    /// Show the log level of a manager or node, or change it until the next restart
     LogLevel(logs::LogLevel),
-    /// For somebody who helps: bundle, a file with everything but secrets
+    /// Diagnostics for support: bundle
     #[command(subcommand)]
     Debug(bundle::Debug),
 }

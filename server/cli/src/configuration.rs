@@ -38,17 +38,17 @@ pub enum Config {
     Publish {
         /// The configuration; `-` reads standard input
         file: PathBuf,
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// Why, for the list of versions
+        /// Description for the list of versions
         #[arg(short, long, default_value = "", hide_default_value = true)]
         message: String,
-        /// Version that your edit began with, by number or digest: it is refused when there is a newer one, which it would undo
+        /// Version that your edit is based on, by number or digest; publishing fails if there is a newer one
         /// [default: the newest]
         #[arg(long, value_name = "VERSION")]
         parent: Option<String>,
-        /// Do not ask before endpoints go; without a terminal nothing is ever asked
+        /// Remove endpoints without asking; there is never a prompt without a terminal
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
@@ -59,7 +59,7 @@ pub enum Config {
     Adopt {
         /// Name, id, or the first digits of the id
         node: String,
-        /// Why, for the list of versions [default: names the node]
+        /// Description for the list of versions [default: names the node]
         #[arg(short, long)]
         message: Option<String>,
         /// Version that it follows, by number or digest [default: the one that the node serves]
@@ -72,13 +72,13 @@ pub enum Config {
     Check {
         /// The configuration; `-` reads standard input
         file: PathBuf,
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
     },
     /// Versions of a fleet, newest first
     List {
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
         /// Only versions before this one
@@ -94,28 +94,28 @@ pub enum Config {
     Show {
         /// Number of the version [default: the newest]
         number: Option<u64>,
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
     },
-    /// What changed from one version to another, or would if a file were published, by endpoint and backend
+    /// Compare two versions, or a version and a file, by endpoint and backend
     Diff {
-        /// Number of the version before; with --file it may be left out [default: the newest]
+        /// Number of the old version; with --file it may be left out [default: the newest]
         #[arg(required_unless_present = "file")]
         from: Option<u64>,
-        /// Number of the version after [default: the newest]
+        /// Number of the new version [default: the newest]
         #[arg(conflicts_with = "file")]
         to: Option<u64>,
         /// Compare with this file instead of a version; `-` reads standard input
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
         /// Show both documents line by line instead
         #[arg(long)]
         unified: bool,
-        /// Show secrets, too, to operators; otherwise one sees only where they differ
+        /// Show the values of secrets (operators only), not just where they differ
         #[arg(long)]
         show_secrets: bool,
     },
@@ -124,13 +124,13 @@ pub enum Config {
         /// Number of the version to go back to [default: the last that served well; at a terminal it is asked for while the newest
         /// serves well]
         to: Option<u64>,
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// Why, for the list of versions
+        /// Description for the list of versions
         #[arg(short, long, default_value = "", hide_default_value = true)]
         message: String,
-        /// Go back also from a version that serves well; without a terminal nothing is ever asked
+        /// Roll back even from a healthy version; there is never a prompt without a terminal
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
@@ -140,24 +140,24 @@ pub enum Config {
     Export {
         /// Number of the version [default: the newest]
         number: Option<u64>,
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
         /// File to write [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Wait until every living node of the fleet has taken a version over
+    /// Wait until every running node of the fleet has applied a version
     ///
-    /// Ends with 0 when all have it, with 3 as soon as a gateway refuses it (its words are printed), and with 4 when the
+    /// Exits with 0 when all have it, with 3 as soon as a gateway refuses it (the reason is printed), and with 4 when the
     /// time is over.
     Wait {
         /// Number of the version [default: the newest]
         number: Option<u64>,
-        /// Fleet that is meant
+        /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// How long to wait, for instance 90s or 10m
+        /// How long to wait, for example 90s or 10m
         #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
         timeout: u64,
     },
@@ -259,7 +259,7 @@ impl Config {
                 let hidden = placeholders(&version.document).len();
                 if hidden > 0 {
                     tell!(
-                        "secrets that are hidden from your role: {hidden}. `config publish` refuses this copy; operators get a whole one with `config export`"
+                        "secrets hidden from your role: {hidden}. This copy cannot be published; operators get a complete one with `config export`"
                     );
                 }
                 Ok(())
@@ -355,7 +355,7 @@ async fn number_or_newest(
     match newest(client, fleet).await? {
         Some(newest) => Ok(newest.number),
         None => {
-            bail!("the fleet {fleet} has no version yet; `config publish FILE` makes the first")
+            bail!("fleet {fleet} has no version yet; publish one with `config publish FILE`")
         }
     }
 }
@@ -429,7 +429,7 @@ fn with_show(error: anyhow::Error) -> anyhow::Error {
     match error.downcast::<Refused>() {
         Ok(mut refused) => {
             if refused.kind() == "forbidden" {
-                let advice = ", because it has the secrets in it; `config show` prints it without";
+                let advice = ", because it contains secrets; `config show` prints it without them";
                 refused.problem.detail.push_str(advice);
             }
             refused.into()
@@ -452,6 +452,8 @@ async fn export(
     let document = client.ask(ask).await.map_err(with_show)?;
     write_to(to, &document)?;
     // Beside the document, which is byte for byte what was published.
-    tell!("v{number} of fleet {fleet}; `config publish --parent {number}` replaces no newer one");
+    tell!(
+        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {number}` to avoid overwriting a newer version"
+    );
     Ok(())
 }

@@ -14,7 +14,7 @@ const PATH: &str = "/v1/feature-level";
 pub enum FeatureLevel {
     /// The group's level, and what each manager supports
     Status(Watch),
-    /// Use what is new; after that no manager can go back to a version that does not support it
+    /// Enable new features; managers can then no longer be downgraded to a version without them
     Raise {
         /// The level [default: the highest that the answering manager supports]
         level: Option<u32>,
@@ -49,7 +49,7 @@ fn table(levels: &api::FeatureLevel) -> String {
     for manager in &levels.managers {
         let supported = match manager.supported {
             Some(level) => format!("supports {level}"),
-            None => "not known: it has not answered the leader".into(),
+            None => "unknown: it has not answered the leader".into(),
         };
         lines.push(format!("{:<12} {supported}", manager.name));
     }

@@ -18,7 +18,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
 pub enum Keyring {
-    /// The keys that gossip accepts, the one in use, and which nodes have not taken over the newest ring
+    /// The keys that gossip accepts, the one in use, and which nodes do not have the newest ring yet
     List(Watch),
     /// Add a key: all members accept it, none signs with it yet
     Install {
@@ -26,7 +26,7 @@ pub enum Keyring {
         #[arg(long)]
         encrypt: bool,
     },
-    /// Sign with a key from now on; waits until every living node holds it
+    /// Start signing with a key; waits until every running node holds it
     Use {
         /// Id from `keyring list`, or `initial`
         key: String,
@@ -34,7 +34,7 @@ pub enum Keyring {
         #[arg(long, value_name = "SECONDS", default_value_t = 30)]
         wait: u64,
     },
-    /// Accept a key no longer; waits until every living node signs with the other one
+    /// Remove a key; waits until every running node signs with the other one
     Remove {
         /// Id from `keyring list`, or `initial`
         key: String,
@@ -53,9 +53,7 @@ impl Keyring {
                 let done = ask(client, Method::POST, PATH.into(), body, 0).await?;
                 print(&done, output, |done| {
                     let id = done["installed"].as_str().unwrap_or_default();
-                    format!(
-                        "installed the gossip key {id}; `keyring use {id}` begins to sign with it"
-                    )
+                    format!("installed the gossip key {id}; run `keyring use {id}` to sign with it")
                 })
             }
             Self::Use { key, wait } => {
@@ -63,7 +61,7 @@ impl Keyring {
                 let done = ask(client, Method::POST, path, Vec::new(), wait).await?;
                 print(&done, output, |done| {
                     let key = done["in_use"].as_str().unwrap_or_default();
-                    format!("gossip is signed with {key}; `keyring remove` takes the old key away")
+                    format!("gossip is signed with {key}; remove the old key with `keyring remove`")
                 })
             }
             Self::Remove { key, wait } => {
@@ -71,7 +69,7 @@ impl Keyring {
                 let done = ask(client, Method::DELETE, path, Vec::new(), wait).await?;
                 print(&done, output, |done| {
                     let key = done["removed"].as_str().unwrap_or_default();
-                    format!("the gossip key {key} is accepted no more")
+                    format!("removed the gossip key {key}")
                 })
             }
         }
@@ -131,7 +129,7 @@ fn table(status: &api::KeyringStatus) -> String {
     }
     if !status.waiting_for.is_empty() {
         let names = status.waiting_for.join(", ");
-        text += &format!("\nnot taken over yet by {names}");
+        text += &format!("\nstill waiting for {names}");
     }
     text
 }

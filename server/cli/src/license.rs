@@ -21,7 +21,7 @@ pub enum License {
     },
     /// Which licence is installed, until when, and how many seats are taken
     Show(watch::Watch),
-    /// Remove the licence; the free version's limits hold from then on
+    /// Remove the licence; the free version's limits then apply
     Remove,
 }
 
@@ -34,7 +34,7 @@ impl License {
             }
             Self::Remove => {
                 delete(client, "/v1/license").await?;
-                let text = "the licence is removed; the free limits hold";
+                let text = "removed the licence; the free limits apply";
                 output.done("remove-license", "licence", text)
             }
             Self::Install { file } => {

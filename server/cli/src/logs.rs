@@ -22,19 +22,19 @@ pub struct Lines {
     /// How many lines, at most 2,000
     #[arg(short = 'n', long, default_value_t = 200)]
     lines: u32,
-    /// Go on with what is written from now on, until Ctrl-C; with json an object a line
+    /// Follow new entries until Ctrl-C; with json, one object per line
     #[arg(short, long)]
     follow: bool,
 }
 
 #[derive(clap::Args)]
 pub struct LogLevel {
-    /// error, warn, info, debug, trace, or a list of target=level [default: show what holds]
+    /// error, warn, info, debug, trace, or a list of target=level [default: show the current level]
     level: Option<String>,
     /// A node, by name or id, instead of the manager
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Go back to what the settings say
+    /// Reset to the level in the settings
     #[arg(long, conflicts_with = "level")]
     reset: bool,
 }
@@ -81,9 +81,9 @@ impl Lines {
 async fn follow(client: &ApiClient, path: &str, lines: u32, output: Output) -> anyhow::Result<()> {
     let first: Part = client.get(&format!("{path}?lines={lines}")).await?;
     print(&first, output)?;
-    let mut last = first.last.context(
-        "its program is of a version whose log can be read, but not followed: upgrade it",
-    )?;
+    let mut last = first
+        .last
+        .context("its version cannot stream the log: upgrade it, or omit --follow")?;
     let mut trouble = Trouble::new(output);
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -107,8 +107,7 @@ async fn follow(client: &ApiClient, path: &str, lines: u32, output: Output) -> a
 fn print(part: &Part, output: Output) -> anyhow::Result<()> {
     if part.missed > 0 {
         let missed = part.missed;
-        let lost =
-            anyhow::anyhow!("{missed} lines came faster than they are kept, and are missing");
+        let lost = anyhow::anyhow!("dropped {missed} lines that were logged too fast");
         failure::tell(&lost, output);
     }
     let mut lines = part.lines.iter();
@@ -130,7 +129,7 @@ impl LogLevel {
             return output.print(&holds, |it| it.level.clone().unwrap_or_default());
         }
         let until = match self.reset {
-            true => "as its settings say",
+            true => "from its settings",
             false => "until its next start",
         };
         let ask = Ask {

@@ -12,16 +12,16 @@ const PAGE: u32 = 1_000;
 
 #[derive(clap::Args)]
 pub struct Stats {
-    /// Fleet that is meant [default: the node's, or else `default`]
+    /// Fleet to use [default: the node's, or else `default`]
     #[arg(long)]
     fleet: Option<String>,
     /// Only this node, by name or id
     #[arg(long)]
     node: Option<String>,
-    /// Only this endpoint, as the configuration writes it, for instance /users/{id}
+    /// Only this endpoint, as the configuration writes it, for example /users/{id}
     #[arg(long)]
     endpoint: Option<String>,
-    /// Only this method, for instance GET
+    /// Only this method, for example GET
     #[arg(long)]
     method: Option<String>,
     /// Only this backend, also over time: its host, its URL pattern, or both in a row
@@ -30,20 +30,20 @@ pub struct Stats {
     /// Seconds to look back
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, conflicts_with_all = ["from", "to"])]
     range_s: u64,
-    /// From this time on (RFC 3339), for instance 2026-11-21T10:00:00Z, instead of --range-s
+    /// Start time (RFC 3339), for example 2026-11-21T10:00:00Z, instead of --range-s
     #[arg(long)]
     from: Option<String>,
-    /// Up to this time (RFC 3339) [default: now]
+    /// End time (RFC 3339) [default: now]
     #[arg(long)]
     to: Option<String>,
     /// Length of the steps, such as 60s or 1h, or 10s for the last minutes; shown with --backend, in json and yaml
-    /// [default: the finest that is left]
+    /// [default: the finest available]
     #[arg(long)]
     step: Option<String>,
-    /// How many endpoints and backends are told; the rest is summed as (other) [default: all]
+    /// How many endpoints and backends to list; the rest is summed as (other) [default: all]
     #[arg(long)]
     top: Option<usize>,
-    /// What comes first [default: by name]
+    /// Sort order [default: by name]
     #[arg(long, value_parser = ["requests", "errors", "p99", "bytes"])]
     order: Option<String>,
     #[command(flatten)]
@@ -55,13 +55,13 @@ pub struct Events {
     /// How many; the newest 5,000 are kept
     #[arg(long, default_value_t = 20)]
     limit: u32,
-    /// Only this kind, for instance node_down, or several with commas between them
+    /// Only this kind, for example node_down, or several separated by commas
     #[arg(long)]
     kind: Option<String>,
     /// Only of this fleet
     #[arg(long)]
     fleet: Option<String>,
-    /// Go on with what happens from now on, each event once, until Ctrl-C; with json an object a line
+    /// Follow new events until Ctrl-C; with json, one object per line
     #[arg(short, long, conflicts_with = "watch")]
     follow: bool,
     #[command(flatten)]

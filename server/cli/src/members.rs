@@ -15,27 +15,27 @@ use super::{
 
 #[derive(Subcommand)]
 pub enum Managers {
-    /// Who is in the group, who leads, how far each is behind; the same as `managers` alone
+    /// List managers with their roles and lag; the same as `managers` alone
     List(Watch),
     /// Invite a new manager: prints what to put on its machine
     Add {
-        /// How long the invitation is valid, for instance 1h
+        /// How long the invitation is valid, for example 1h
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
         ttl: u64,
     },
-    /// Take a manager out of the group, by name or id
+    /// Remove a manager from the group, by name or id
     Remove {
         /// Name or id
         manager: String,
     },
-    /// Give a manager that has just joined its vote now, without waiting until it was stable
+    /// Promote a new manager to voter without waiting for it to be stable
     Promote {
         /// Name or id
         manager: String,
     },
     /// Make another manager the leader
     TransferLeadership {
-        /// Name or id [default: the one whose log reaches furthest]
+        /// Name or id [default: the most up-to-date one]
         manager: Option<String>,
     },
 }
@@ -44,11 +44,11 @@ pub enum Managers {
 pub enum Fleets {
     /// Fleets with their newest version and number of nodes
     List(Watch),
-    /// Make a fleet; nodes join it by a join token that names it
+    /// Create a fleet; nodes join it with a join token that names it
     Create {
         /// 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
         name: String,
-        /// What its nodes will run: configurations are judged by that until there are some
+        /// Gateway to check configurations against until the fleet has nodes
         #[arg(long, value_enum)]
         gateway: Option<Gateway>,
     },
@@ -86,7 +86,7 @@ pub async fn managers(client: &ApiClient, command: Managers, output: Output) -> 
         Managers::Remove { manager } => {
             delete(client, &format!("/v1/managers/{}", encode(&manager))).await?;
             let text =
-                format!("{manager} is out of the group; stop it and remove its data directory");
+                format!("removed {manager} from the group; stop it and delete its data directory");
             output.done("remove-manager", &manager, &text)
         }
         Managers::Promote { manager } => {
@@ -129,14 +129,13 @@ pub async fn fleets(client: &ApiClient, command: Fleets, output: Output) -> anyh
                 ..Ask::default()
             };
             client.ask(ask).await?;
-            let text = format!(
-                "fleet {name} is there; its nodes join with `token create-join --fleet {name}`"
-            );
+            let text =
+                format!("fleet {name} is ready; add nodes with `token create-join --fleet {name}`");
             output.done("create-fleet", &name, &text)
         }
         Fleets::Remove { name } => {
             delete(client, &format!("/v1/fleets/{}", encode(&name))).await?;
-            let text = format!("fleet {name} is removed, with its versions and join tokens");
+            let text = format!("removed fleet {name} with its versions and join tokens");
             output.done("remove-fleet", &name, &text)
         }
     }
@@ -179,7 +178,7 @@ pub fn is_one_of(list: &api::FleetList, fleet: &str) -> anyhow::Result<()> {
 
 fn invitation(made: &api::ManagerInvitation) -> String {
     format!(
-        "On the new manager's machine, until {}:\n\n  /etc/krakend/manager-join-token (mode 0600)\n    {}\n\n  /etc/krakend/cluster-manager.yml\n    advertise: <its name or address>\n    join: [{}]\n\nThen start krakend-cluster-manager there. It joins as learner and has a vote once it was stable for ten seconds.",
+        "On the new manager's machine, until {}:\n\n  /etc/krakend/manager-join-token (mode 0600)\n    {}\n\n  /etc/krakend/cluster-manager.yml\n    advertise: <its name or address>\n    join: [{}]\n\nThen start krakend-cluster-manager there. It joins as a learner and becomes a voter once it has been stable for ten seconds.",
         made.expires_at,
         made.token,
         made.join.join(", ")

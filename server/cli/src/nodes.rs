@@ -33,7 +33,7 @@ pub struct List {
     /// Only those in this state
     #[arg(long, value_parser = ["active", "unreachable", "down", "removed"])]
     state: Option<String>,
-    /// Only those that have this in their name, id or gateway's address
+    /// Only nodes whose name, id or gateway address contains this
     #[arg(short = 'q', long, value_name = "TEXT")]
     query: Option<String>,
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub enum Nodes {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Take a node out of traffic; it finishes what it has, and keeps its seat
+    /// Take a node out of traffic; it finishes open requests and keeps its seat
     ///
     /// Its health path answers 503 and its agent check `drain`, so balancers send new requests elsewhere. What comes all the
     /// same is served. It lasts until `undrain`, also over restarts of node and managers.
@@ -59,22 +59,22 @@ pub enum Nodes {
         /// Name, id, or the first digits of the id
         node: String,
     },
-    /// Let a drained node take traffic again
+    /// Put a drained node back into traffic
     Undrain {
         /// Name, id, or the first digits of the id
         node: String,
     },
-    /// Start a node's gateway anew without losing a request; returns when it serves
+    /// Restart a node's gateway without losing a request; returns when it serves
     Restart {
         /// Name, id, or the first digits of the id
         node: String,
     },
-    /// Take a node off the list and free its seat at once; one that still runs comes back when there is a seat
+    /// Remove a node and free its seat; a node that is still running rejoins if a seat is free
     Remove {
         /// Name, id, or the first digits of the id
         node: String,
     },
-    /// The newest log lines of a node and its gateway
+    /// Show recent log lines of a node and its gateway
     Log {
         /// Name, id, or the first digits of the id
         node: String,
@@ -115,7 +115,7 @@ impl Nodes {
                 output.print(&done, |done| {
                     let within = done.took_ms.map(|ms| format!(" within {ms} ms"));
                     let within = within.unwrap_or_default();
-                    format!("the gateway of {} was started anew{within}", node.name)
+                    format!("restarted the gateway of {}{within}", node.name)
                 })
             }
             Self::Remove { node } => {
@@ -161,7 +161,7 @@ impl List {
                 };
                 output.text(&list, |list| {
                     match is_narrowed && list.nodes.is_empty() && list.former.is_empty() {
-                        true => "no node is like that; `nodes` alone shows all".into(),
+                        true => "no nodes match; `nodes` lists them all".into(),
                         false => table(list),
                     }
                 })
@@ -241,7 +241,7 @@ fn pick(mut nodes: Vec<api::Node>, wanted: &str) -> anyhow::Result<api::Node> {
                 format!("\n  krakend_{id}  {state}  {}", node.gateway_address)
             });
             bail!(
-                "several nodes are {wanted}; name one by its id:{}",
+                "several nodes match {wanted}; use an id:{}",
                 told.collect::<String>()
             )
         }
@@ -331,7 +331,7 @@ pub(super) fn table(list: &api::NodeList) -> String {
         ]);
     }
     if list.nodes.is_empty() && list.former.is_empty() {
-        return "no nodes; `token create-join` makes the token that one joins with".into();
+        return "no nodes yet; create a join token with `token create-join`".into();
     }
     table.to_string()
 }
@@ -396,7 +396,7 @@ mod tests {
         let running = removed(&node(id, "edge-1", "active"));
         assert!(running.contains("`krakend-node leave`"), "{running}");
         let dead = removed(&node(id, "edge-1", "down"));
-        assert_eq!(dead, "edge-1 is removed; its seat is free");
+        assert_eq!(dead, "removed edge-1; its seat is free");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::{Output, profile::Flags};
 
 /// Which manager a command asks, and as whom.
 #[derive(Args, Clone, Default)]
-#[command(next_help_heading = "Which manager, and how its answers are printed")]
+#[command(next_help_heading = "Connection and output")]
 pub struct Client {
     /// URLs of managers, separated by commas; the next is tried when one does not answer [default: http://127.0.0.1:9897]
     #[arg(
@@ -27,10 +27,10 @@ pub struct Client {
         value_name = "FILE"
     )]
     pub token_file: Option<PathBuf>,
-    /// File with the authorities that certify the managers' HTTPS [default: those that this machine trusts]
+    /// CA certificates for the managers' HTTPS [default: those that this machine trusts]
     #[arg(long, global = true, env = "KRAKEND_CM_CA_FILE", value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// Profile to use, of those in the file --config [default: the one that it calls `current`]
+    /// Profile to use from --config [default: its `current` one]
     #[arg(long, global = true, env = "KRAKEND_CM_PROFILE", value_name = "NAME")]
     pub profile: Option<String>,
     /// File with the profiles [default: ~/.config/krakend-cm/config.yml]

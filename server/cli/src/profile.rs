@@ -76,7 +76,7 @@ impl Target {
             true => File::default(),
             false => serde_yaml_ng::from_str(&text).with_context(|| {
                 format!(
-                    "{} is wrong; write `profiles:`, below it a name, below that `servers: [URL]`, `token_file: FILE`, `ca_file: FILE`",
+                    "{} is invalid; expected `profiles:`, under it a name, and under that `servers: [URL]`, `token_file: FILE`, `ca_file: FILE`",
                     path.display()
                 )
             })?,

@@ -20,7 +20,7 @@ impl Refused {
             detail: match plain(body) {
                 Some(words) => format!("{words} ({status})"),
                 None => format!(
-                    "the answer {status} is not a manager's: look at --server, and at a proxy before it"
+                    "the response {status} did not come from a manager: check --server and any proxy in between"
                 ),
             },
             ..Problem::default()
@@ -41,7 +41,7 @@ impl Refused {
         if let Some(newest) = &self.problem.current {
             let (author, number, at) = (&newest.author, newest.number, &newest.published_at);
             self.problem.detail = format!(
-                "{author} published version {number} at {at}, after the version that you started from: read it, merge, and repeat this with `--parent {number}`"
+                "{author} published version {number} at {at}, after the version you started from: merge it, then retry with `--parent {number}`"
             );
         }
         self
@@ -142,7 +142,7 @@ mod tests {
         assert!(
             refused
                 .to_string()
-                .starts_with("the answer 502 Bad Gateway is not")
+                .starts_with("the response 502 Bad Gateway did not come")
         );
         assert_eq!(refused.kind(), "");
         let plain = Refused::read(StatusCode::BAD_REQUEST, b"use https://\n");

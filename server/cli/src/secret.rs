@@ -16,7 +16,7 @@ const PATH: &str = "/v1/secret";
 pub enum Secret {
     /// Who holds and uses which secret, who still needs the old one, and what to do next
     Status(Watch),
-    /// Begin to use the newest secret; refused while a voter does not hold it
+    /// Switch to the newest secret; fails until every voter has it
     Rotate {
         /// Name of another secret that all managers hold, see `secret status` [default: the first in the answering manager's file]
         #[arg(long)]
@@ -54,7 +54,7 @@ fn table(status: &api::SecretStatus) -> String {
     for manager in &status.managers {
         let holds = match &manager.holds {
             Some(held) => format!("holds {}", held.join(", ")),
-            None => "not known: it has not answered the leader".into(),
+            None => "unknown: it has not answered the leader".into(),
         };
         let uses = manager.uses.as_deref();
         let uses = uses.map_or(String::new(), |uses| format!(", uses {uses}"));

@@ -181,7 +181,7 @@ fn problems(
     };
     add(
         status.leader_id.is_none(),
-        "there is no leader, so nothing can be written; nodes go on serving".into(),
+        "there is no leader, so nothing can be written; nodes keep serving".into(),
     );
     let silent = status.voters.saturating_sub(status.reachable_voters);
     add(
@@ -217,10 +217,10 @@ fn problems(
         );
     }
     let ended = license.subscriber.is_some() && license.state == api::LicenseState::Free;
-    add(ended, "the licence has ended".into());
+    add(ended, "the licence has expired".into());
     add(
         license.state == api::LicenseState::Grace,
-        "the licence has expired and is in its time of grace".into(),
+        "the licence has expired and is in its grace period".into(),
     );
     add(
         license.over_by > 0,
@@ -248,10 +248,10 @@ fn shown(summary: &Summary) -> String {
     };
     let leader = match &status.leader_name {
         Some(name) => format!("{name} leads, term {}", status.term),
-        None => "no leader: no writes; nodes go on serving".into(),
+        None => "no leader: no writes; nodes keep serving".into(),
     };
     let lose = match status.can_lose {
-        0 if status.reachable_voters < status.voters / 2 + 1 => "writes do not go on".into(),
+        0 if status.reachable_voters < status.voters / 2 + 1 => "writes are blocked".into(),
         0 => "no manager can be lost".into(),
         n => format!("can lose {}", plural(n, "manager")),
     };

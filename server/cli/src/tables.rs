@@ -117,7 +117,7 @@ pub fn fleets(list: &api::FleetList) -> String {
 
 pub fn versions(list: &api::VersionList) -> String {
     if list.versions.is_empty() {
-        return "no versions; `config publish FILE` makes one".into();
+        return "no versions yet; publish one with `config publish FILE`".into();
     }
     let mut table = table(&["version", "published", "by", "message", "bytes", "digest"]);
     for version in &list.versions {
@@ -159,7 +159,7 @@ pub fn published(published: &api::Published) -> String {
 pub fn license(license: &api::License) -> String {
     let over = match license.over_by {
         0 => String::new(),
-        n => format!(": over by {n}; nobody is unseated, nobody new is let in"),
+        n => format!(": over by {n}; running nodes keep their seats, new ones cannot join"),
     };
     let left = license.days_left.map_or(String::new(), |days| match days {
         0.. => format!(" ({days} days left)"),
@@ -215,7 +215,7 @@ pub fn events(list: &api::EventList) -> String {
 fn sums(statistics: &api::Statistics) -> String {
     let (totals, latency) = (&statistics.totals, &statistics.latency);
     if totals.requests == 0 {
-        return "no requests in this time".into();
+        return "no requests in this period".into();
     }
     let share = 100.0 * totals.status_5xx as f64 / totals.requests.max(1) as f64;
     format!(

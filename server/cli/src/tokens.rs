@@ -18,45 +18,45 @@ use super::{
 
 #[derive(Subcommand)]
 pub enum Token {
-    /// Make an API token; it is printed this once
+    /// Create an API token; copy it now, it won't be shown again
     Create {
-        /// Whose it is, or what for: the audit trail tells it
+        /// Its owner or purpose, as shown in the audit trail
         name: String,
-        /// What it allows: to read; to publish and manage nodes, too; or everything
+        /// Viewers read, operators also publish and manage nodes, admins do everything
         #[arg(long, default_value = "viewer", value_parser = ["viewer", "operator", "admin"])]
         role: String,
-        /// How long it is valid, for instance 24h or 30d [default: until revoked]
+        /// How long it is valid, for example 24h or 30d [default: until revoked]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         ttl: Option<u64>,
-        /// It may change these fleets only, for instance shop,blog [default: all]
+        /// It may change these fleets only, for example shop,blog [default: all]
         #[arg(long, value_delimiter = ',', value_name = "FLEET")]
         fleets: Vec<String>,
-        /// Requests that each manager takes from it in a second [default: no limit]
+        /// Requests per second, per manager [default: no limit]
         #[arg(long, value_name = "N")]
         requests_per_s: Option<u32>,
-        /// Requests that each manager works on for it at a time [default: no limit]
+        /// Concurrent requests, per manager [default: no limit]
         #[arg(long, value_name = "N")]
         concurrent: Option<u32>,
     },
-    /// Make a join token for nodes and print it: `… > /etc/krakend/join-token`
+    /// Create a join token for nodes and print it: `… > /etc/krakend/join-token`
     CreateJoin {
         /// Fleet that the nodes join
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// How long nodes may join with it, for instance 1h or 7d
+        /// How long nodes may join with it, for example 1h or 7d
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
         ttl: u64,
         /// How many nodes may join with it
         #[arg(long, value_name = "NUMBER", default_value_t = 1)]
         uses: u32,
     },
-    /// API tokens: whose they are, what they allow, and until when; never their texts
+    /// List API tokens with name, role and expiry, never their values
     List(Watch),
-    /// Join tokens: who made them, for what, and whether they can be used; never their texts
+    /// List join tokens with creator, purpose and state, never their values
     ListJoin(Watch),
     /// Revoke an API or join token
     Revoke {
-        /// Id from `token list` or `token list-join`, or the name that one API token alone has
+        /// Id from `token list` or `token list-join`, or an API token's unique name
         #[arg(value_name = "TOKEN")]
         token: String,
     },
@@ -178,7 +178,7 @@ fn api_tokens(list: &Value) -> String {
 
 fn join_tokens(list: &api::JoinTokenList) -> String {
     if list.join_tokens.is_empty() {
-        return "no join tokens; `token create-join` makes one".into();
+        return "no join tokens; create one with `token create-join`".into();
     }
     let mut table = Table::new(&[
         "for",

@@ -17,7 +17,7 @@ impl Unnamed {
         let dir = std::env::temp_dir();
         let file = tempfile::tempfile().with_context(|| {
             format!(
-                "making a temporary file in {} (TMPDIR names another)",
+                "creating a temporary file in {} (set TMPDIR to use another directory)",
                 dir.display()
             )
         })?;
@@ -34,7 +34,7 @@ impl Unnamed {
     /// For what is given to standard output once it is whole.
     pub fn for_output(what: &str) -> anyhow::Result<Self> {
         if io::stdout().is_terminal() {
-            bail!("{what} is nothing to read: send it somewhere with `> FILE`, or name a file");
+            bail!("{what} is binary: redirect it with `> FILE`, or name a file");
         }
         Self::new()
     }
@@ -64,6 +64,6 @@ impl Unnamed {
             .and_then(|()| io::copy(&mut self.0, &mut out));
         given
             .and_then(|_| out.flush())
-            .context("writing to standard output: what is there is not whole")
+            .context("writing to standard output: the output is incomplete")
     }
 }

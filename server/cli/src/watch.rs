@@ -9,7 +9,7 @@ use super::{Output, client::ApiClient, failure, output::say, table};
 /// `--watch`, alone or with seconds.
 #[derive(Clone, Copy, clap::Args)]
 pub struct Watch {
-    /// Show it again and again until Ctrl-C, every 2 seconds or as given; with json and yaml one document each time
+    /// Refresh until Ctrl-C, every 2 seconds or as given; with json and yaml one document each time
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", require_equals = true,
           value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub watch: Option<u64>,
@@ -67,5 +67,5 @@ impl Watch {
 
 fn footer(seconds: u64) -> String {
     let now = jiff::Zoned::now().strftime("%H:%M:%S").to_string();
-    format!("{now}, again every {seconds} s; Ctrl-C ends it")
+    format!("{now}, refreshing every {seconds} s; Ctrl-C to stop")
 }

@@ -74,7 +74,7 @@ pub struct AuditAnchor {
 /// Where the chain does not hold.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the record of log index {index} does not follow from what is before it: it says {says}, {computed} was computed"
+    "the record at log index {index} breaks the chain: its hash is {says}, expected {computed}"
 )]
 pub struct AuditBroken {
     pub index: u64,

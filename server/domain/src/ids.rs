@@ -35,7 +35,7 @@ pub struct FleetName(CompactString);
 /// A name that cannot be a fleet's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no fleet name: use 1 to 63 lower-case letters, digits and hyphens, beginning with a letter"
+    "{0:?} is not a valid fleet name: use 1 to 63 lower-case letters, digits and hyphens, beginning with a letter"
 )]
 pub struct FleetNameError(String);
 
@@ -83,7 +83,7 @@ pub struct Digest(pub [u8; 32]);
 
 /// A text that is no digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a SHA-256 digest: 64 hexadecimal digits are expected")]
+#[error("not a SHA-256 digest: expected 64 hexadecimal digits")]
 pub struct DigestError;
 
 impl fmt::Display for Digest {

@@ -198,7 +198,10 @@ fn next_step(
                 && seen.gossip != GossipView::Alive
                 && is_silent_for_good(seen, settings) =>
         {
-            step(NodeState::Down, "silent for the whole grace period".into())
+            step(
+                NodeState::Down,
+                "no heartbeat for the whole grace period".into(),
+            )
         }
         NodeState::Down if in_state_ms >= settings.reap_ms => {
             step(NodeState::Removed, reaped(node, now))
@@ -233,21 +236,23 @@ fn reaped(node: &NodeRecord, now: Millis) -> String {
     let text = "down for the whole reap time";
     match node.lease_until_ms.saturating_sub(now).div_ceil(HOUR_MS) {
         0 => text.into(),
-        hours => format!("{text}; if it runs, its lease lets it serve for up to {hours} h more"),
+        hours => {
+            format!("{text}; if it is still running, its lease is valid for up to {hours} h more")
+        }
     }
 }
 
 fn silence(seen: Observation) -> String {
     let what = match seen.gossip {
-        GossipView::Down => "gossip gave it up and its session is silent",
+        GossipView::Down => "no heartbeat",
         GossipView::Withdrawn => {
             "its lease has ended and it left the cluster: it serves with the limits of the free version"
         }
-        _ => "neither gossip nor a session",
+        _ => "no contact",
     };
     match seen.flaps {
         0 | 1 => what.into(),
-        flaps => format!("{what}; it came and went {flaps} times within ten minutes"),
+        flaps => format!("{what}; it flapped {flaps} times in ten minutes"),
     }
 }
 

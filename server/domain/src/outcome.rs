@@ -66,11 +66,9 @@ pub enum Applied {
 /// An answer that the caller can act on. The state is as before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejected {
-    #[error("the group has begun already")]
+    #[error("the group is already initialised")]
     AlreadyBootstrapped,
-    #[error(
-        "the group has not begun: its first leader still has to write its first entry; try again in a second"
-    )]
+    #[error("the group is still initialising; try again in a second")]
     NotBootstrapped,
     #[error(
         "Your current subscription does not allow more nodes running. Please upgrade to add more nodes."
@@ -80,7 +78,7 @@ pub enum Rejected {
     NoSuchNode(NodeId),
     #[error("node {} is in use on another machine (another data directory): stop the newer one, remove `node.json` and `node.copy.json` from its data directory, and start it with a join token, so that it enrols under an id of its own", .0.krakend())]
     NodeIdInUse(NodeId),
-    #[error("the node is {is:?} by now, not {expected:?} as it was when this was decided")]
+    #[error("the node's state has changed from {expected:?} to {is:?}")]
     NodeMovedOn { expected: NodeState, is: NodeState },
     #[error(
         "the order (epoch {epoch}, generation {generation}) is older than the one that the node has acknowledged"
@@ -91,11 +89,11 @@ pub enum Rejected {
     #[error("{}", stale_parent(.current.as_ref()))]
     StaleParent { current: Option<(u64, Digest)> },
     #[error(
-        "the group knows no such join token: it ended more than a week ago, was revoked, or is another group's. Create one with `krakend-cluster-manager token create-join`, or for a manager with `managers add`"
+        "unknown join token: it expired over a week ago, was revoked, or belongs to another group. Create one with `krakend-cluster-manager token create-join`, or for a manager with `managers add`"
     )]
     JoinTokenUnknown,
     #[error(
-        "the join token ran out: create another with `krakend-cluster-manager token create-join`, or for a manager with `managers add`"
+        "the join token has expired: create another with `krakend-cluster-manager token create-join`, or for a manager with `managers add`"
     )]
     JoinTokenExpired,
     #[error(
@@ -110,7 +108,7 @@ pub enum Rejected {
         "this Idempotency-Key was used for another request (log index {index}): use a new key for a new request"
     )]
     IdempotencyKeyReused { index: u64 },
-    #[error("at most {limit} {what} are kept; remove some first")]
+    #[error("the limit of {limit} {what} is reached; remove some first")]
     TooMany { what: String, limit: u64 },
     #[error("this join token is for a {}, not for a {}: create one with `krakend-cluster-manager {}`", role_word(*.0), role_word(other_role(*.0)), match .0 { JoinRole::Node => "managers add", JoinRole::Manager => "token create-join" })]
     JoinTokenForOther(JoinRole),
@@ -119,29 +117,29 @@ pub enum Rejected {
     #[error("the new epoch must be {least} or higher")]
     EpochTooLow { least: u64 },
     #[error(
-        "a leader's clock jumped ahead, so nothing is decided by time: `krakend-cluster-manager clock status` shows it, `clock confirm` or `clock reset` ends it"
+        "a leader's clock jumped ahead, so time-based decisions are on hold: see `krakend-cluster-manager clock status`, then run `clock confirm` or `clock reset`"
     )]
     ClockHeld,
-    #[error("piece {part} of the document does not fit to the others: publish it again")]
+    #[error("part {part} of the document does not match the others: publish it again")]
     MalformedChunk { part: u32 },
-    #[error("the document did not arrive whole in time: publish it again")]
+    #[error("the upload of the document timed out: publish it again")]
     NotStaged,
-    #[error("{} holds no seat: it registers again by itself", .0.krakend())]
+    #[error("{} holds no seat: it will register again automatically", .0.krakend())]
     NotSeated(NodeId),
     #[error("there is no such gossip key: `krakend-cluster-manager keyring list` shows them")]
     NoSuchGossipKey,
     #[error(
-        "this gossip key is in use: put another into use first, with `krakend-cluster-manager keyring use`"
+        "this gossip key is in use: switch to another first with `krakend-cluster-manager keyring use`"
     )]
     GossipKeyInUse,
-    #[error("{total} living node(s) do not hold the gossip key yet: {}. Try again in some seconds; a node that hangs can be removed", nodes.join(", "))]
+    #[error("some running nodes do not hold the gossip key yet ({total} in all): {}. Try again in a few seconds, or remove a node that is stuck", nodes.join(", "))]
     GossipKeyAwaited {
         /// The first of them, by name.
         nodes: Vec<String>,
         total: u32,
     },
     #[error(
-        "the fleet has {total} node(s): {}. Move them with a join token of another fleet, or take them out with `krakend-cluster-manager nodes remove`", nodes.join(", ")
+        "the fleet has {}: {}. Move nodes with a join token of another fleet, or remove them with `krakend-cluster-manager nodes remove`", crate::plural(.total, "node"), nodes.join(", ")
     )]
     FleetInUse {
         /// The first of them, by name.
@@ -150,7 +148,7 @@ pub enum Rejected {
     },
     #[error("the fleet `default` always exists")]
     DefaultFleet,
-    #[error("{} has another lease by now: the goodbye was of an earlier session", .0.krakend())]
+    #[error("{} has a newer lease: the goodbye belongs to an earlier session", .0.krakend())]
     LeaseReplaced(NodeId),
 }
 

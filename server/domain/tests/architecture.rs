@@ -1,7 +1,7 @@
 //! Holds the invariants that `server/ARCHITECTURE.md` writes as absences.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
@@ -32,11 +32,15 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Folder and names of the dependencies of each crate, dev-dependencies left out.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 16] = [
+    const CRATES: [&str; 20] = [
         "server/domain",
         "server/api",
         "server/log",
         "server/settings",
+        "server/redact",
+        "server/connect",
+        "server/cli",
+        "web/build",
         "proto",
         "server/storage",
         "server/gossip",
@@ -75,6 +79,9 @@ fn a_crate_depends_on_lower_floors_only() {
         ("krakend-api", 0),
         ("krakend-log", 0),
         ("krakend-settings", 0),
+        ("krakend-redact", 0),
+        ("krakend-connect", 1),
+        ("krakend-cli", 2),
         ("krakend-proto", 1),
         ("krakend-storage", 1),
         ("krakend-gossip", 1),
@@ -88,6 +95,9 @@ fn a_crate_depends_on_lower_floors_only() {
         ("server/api", 0),
         ("server/log", 0),
         ("server/settings", 0),
+        ("server/redact", 0),
+        ("server/connect", 1),
+        ("server/cli", 2),
         ("proto", 1),
         ("server/storage", 1),
         ("server/gossip", 1),
@@ -109,7 +119,7 @@ fn a_crate_depends_on_lower_floors_only() {
 }
 
 #[test]
-fn the_dashboard_sees_the_api_only_and_the_black_box_sees_nothing() {
+fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() {
     let all = dependencies();
     let ours = |folder: &str| -> Vec<String> {
         let mut names = all[folder].clone();
@@ -120,14 +130,22 @@ fn the_dashboard_sees_the_api_only_and_the_black_box_sees_nothing() {
     };
     assert_eq!(ours("web"), ["krakend-api"]);
     assert!(ours("jepsen-like-tests").is_empty());
-    assert!(ours("deploy/xtask").is_empty());
+    assert!(ours("web/build").is_empty());
+    assert_eq!(ours("deploy/xtask"), ["krakend-web-build"]);
+    let helpers = ["api", "connect", "log", "redact", "settings"];
+    assert_eq!(
+        ours("server/cli"),
+        helpers.map(|it| format!("krakend-{it}"))
+    );
+    assert_eq!(ours("server/connect"), ["krakend-settings"]);
 }
 
 #[test]
 fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
     let all = dependencies();
     for folder in ["server/gossip", "server/storage", "server/gateway"] {
-        let ours = all[folder].iter().any(|name| name.starts_with("krakend-"));
+        let mut names = all[folder].iter().filter(|name| *name != "krakend-redact");
+        let ours = names.any(|name| name.starts_with("krakend-"));
         assert!(!ours, "{folder} depends on one of our crates");
     }
 }
@@ -181,5 +199,64 @@ fn no_source_file_is_longer_than_500_lines() {
             let lines = text.lines().count();
             assert!(lines <= 500, "{} has {lines} lines", path.display());
         }
+    }
+}
+
+/// The first segment of each path that follows `root`, as in `crate::a::b` or `crate::{a::{b, c}, d}`.
+fn named_below<'a>(root: &str, code: &'a str) -> Vec<&'a str> {
+    let word = |text: &'a str| {
+        text.trim_start()
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .next()
+    };
+    let mut names = Vec::new();
+    for rest in code.split(root).skip(1) {
+        names.extend(word(rest));
+        let mut depth = 0;
+        for (at, sign) in rest.char_indices() {
+            depth += i32::from(sign == '{') - i32::from(sign == '}');
+            match (depth, sign) {
+                (0, _) => break,
+                (1, '{' | ',') => names.extend(word(&rest[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    names
+}
+
+#[test]
+fn the_managers_modules_import_each_other_in_no_circle() {
+    let src = root().join("server/manager/src");
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for (path, text) in sources("server/manager/src") {
+        let file = path.strip_prefix(&src).expect("inside").with_extension("");
+        let parts: Vec<_> = file
+            .iter()
+            .filter(|it| *it != "mod")
+            .map(|it| it.to_string_lossy())
+            .collect();
+        // Tests may put a whole manager together.
+        if parts.iter().any(|it| it == "tests") {
+            continue;
+        }
+        let code = text.split("mod tests {").next().unwrap_or_default();
+        let mut names = named_below("crate::", code);
+        names.extend(named_below(&"super::".repeat(parts.len()), code));
+        let others = names.into_iter().filter(|name| *name != parts[0]);
+        imports
+            .entry(parts[0].to_string())
+            .or_default()
+            .extend(others.map(Into::into));
+    }
+    assert!(imports["app"].contains("http") && imports["http"].contains("nodes"));
+    // Takes away whatever imports nothing that is left.
+    while !imports.is_empty() {
+        let left: BTreeSet<_> = imports.keys().cloned().collect();
+        imports.retain(|_, names| {
+            names.retain(|name| left.contains(name));
+            !names.is_empty()
+        });
+        assert!(imports.len() < left.len(), "a circle is among {imports:#?}");
     }
 }

@@ -6,12 +6,13 @@ use tracing_subscriber::{EnvFilter, Registry, filter::LevelFilter, reload};
 const MAX_LEVEL: usize = 1_000;
 
 /// What can be written instead.
-const ADVICE: &str = "write error, warn, info, debug, trace, or a list of target=level; KrakenD's names are known, too";
+const ADVICE: &str =
+    "use error, warn, info, debug, trace, KrakenD's level names, or a list of target=level";
 
 /// A level that cannot be used. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {
-    #[error("{0:?} is no log level: {ADVICE}")]
+    #[error("{0:?} is not a log level: {ADVICE}")]
     Unknown(String),
     #[error("this program does not write a log yet")]
     NotStarted,

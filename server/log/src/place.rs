@@ -13,7 +13,7 @@ pub struct Place {
 
 /// A text that is no place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no place in a log: the one that an earlier answer gave is expected")]
+#[error("not a log position: use one from an earlier response")]
 pub struct PlaceError;
 
 impl fmt::Display for Place {

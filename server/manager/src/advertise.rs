@@ -28,14 +28,12 @@ pub(crate) async fn settle(settings: &mut Settings) {
     match own_address(settings).await {
         Some(address) => {
             tracing::warn!(
-                "this host's name, {name}, is not resolved ({reason}): others are told {address}, this machine's own \
-                 address; set `advertise` to the name or address under which they reach this manager"
+                "cannot resolve this host's name, {name} ({reason}): advertising its address {address} instead; set `advertise` to the name or address at which others reach this manager"
             );
             settings.advertise = address;
         }
         None => tracing::warn!(
-            "this host's name, {name}, is not resolved ({reason}), and this machine has no address that leads to \
-             others: set `advertise` to the name or address under which they reach this manager"
+            "cannot resolve this host's name, {name} ({reason}), and it has no routable address: set `advertise` to the name or address at which others reach this manager"
         ),
     }
 }

@@ -101,7 +101,7 @@ async fn back_up(group: &GroupHandle, manager: &Settings, settings: &BackupSetti
         }
     };
     if let Err(error) = propose(group, Command::ReportBackup(report)).await {
-        tracing::warn!("what came of the backup is not in the state: {error}");
+        tracing::warn!("cannot record the backup's result: {error}");
     }
 }
 
@@ -137,10 +137,10 @@ fn write_file(
 ) -> anyhow::Result<(BackupMeta, u64)> {
     ensure!(
         dir.is_dir(),
-        "{} is no directory: make it, or mount what belongs there",
+        "{} is not a directory: create or mount it",
         dir.display()
     );
-    let meta = frozen.meta().context("the group has not begun")?;
+    let meta = frozen.meta().context("the group is not initialised")?;
     remove_abandoned(dir)?;
     // The same index has the same content, so replacing it changes nothing.
     let file = BackupFile::create(&dir.join(file_name(&meta)), true)?;
@@ -225,7 +225,7 @@ fn alarm_at(
     if let Some(failing) = &status.failing {
         return Some(api::Alarm {
             kind: "backup-failing".into(),
-            message: format!("no backup is written: {}", failing.reason),
+            message: format!("backups are failing: {}", failing.reason),
             since: clock::rfc3339(failing.since_ms),
             fleet: None,
         });
@@ -235,7 +235,7 @@ fn alarm_at(
     (now_ms > due_ms.saturating_add(RETRY_MS)).then(|| api::Alarm {
         kind: "backup-overdue".into(),
         message: format!(
-            "the newest backup is of {}: set `backup_dir` on every manager, because only the leader writes",
+            "the last backup is from {}: set `backup_dir` on every manager, because only the leader writes backups",
             clock::rfc3339(last.at_ms)
         ),
         since: clock::rfc3339(due_ms),

@@ -13,7 +13,7 @@ use crate::clock;
 
 fn advice(newer: u64) -> String {
     format!(
-        "stop this manager and restore its newest backup into an empty directory with `--epoch {}`, unless another group with the newer epoch is the one that shall go on",
+        "stop this manager and restore its newest backup into an empty directory with `--epoch {}`, unless another group with the newer epoch is the one to keep",
         newer.saturating_add(1)
     )
 }

@@ -12,5 +12,5 @@ pub struct DamagedFiles(pub String);
 
 /// The manager stopped cleanly and is to begin anew: the program takes its own place.
 #[derive(Debug, thiserror::Error)]
-#[error("this manager has to start again")]
+#[error("this manager must restart")]
 pub struct StartAgain;

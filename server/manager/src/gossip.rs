@@ -36,15 +36,14 @@ pub(crate) async fn start(
             let own = locator.without_name().find(None, others()).await;
             let own = own.unwrap_or_else(|_| loopback(listen));
             tracing::warn!(
-                "`advertise: {}` is not resolved ({error}): until it is, gossip tells others {own}, this machine's own address",
+                "cannot resolve `advertise: {}` ({error}): gossip uses this machine's address {own} for now",
                 settings.advertise
             );
             own
         }
         Err(LocateError::Nowhere(_)) => {
             tracing::warn!(
-                "`advertise: {}` leads to this machine alone, and no other address of it leads to others: nodes on \
-                 other machines do not reach this manager's gossip until there is one",
+                "`advertise: {}` is local to this machine, which has no routable address: nodes on other machines cannot gossip with this manager until it has one",
                 settings.advertise
             );
             loopback(listen)

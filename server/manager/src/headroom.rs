@@ -53,7 +53,7 @@ impl Headroom {
             return Ok(());
         }
         let text = format!(
-            "it takes {} MiB more, and of the {} MiB available in {} the last {} are kept for the group's log",
+            "it needs {} MiB more, and of the {} MiB available in {} the last {} are reserved for the Raft log",
             bytes.div_ceil(MIB),
             available / MIB,
             self.dir.display(),

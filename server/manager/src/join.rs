@@ -57,7 +57,7 @@ pub async fn prepare(mut settings: Settings) -> anyhow::Result<Settings> {
 /// From the environment, else from the token's file.
 pub(crate) fn token(path: &Path) -> anyhow::Result<JoinToken> {
     const ADVICE: &str =
-        "make one with `krakend-cluster-manager managers add` on a manager of the group";
+        "create one with `krakend-cluster-manager managers add` on a manager of the group";
     let wrong = |reason: String| WrongSettings(format!("the join token {reason}; {ADVICE}"));
     let text = std::env::var("KRAKEND_CM_JOIN_TOKEN").map(Zeroizing::new);
     let (text, place) = match text.ok().filter(|it| !it.trim().is_empty()) {
@@ -164,7 +164,7 @@ fn keep(
     }
     let secrets: Option<Vec<_>> = all.iter().map(|it| GroupSecret::from_bytes(it)).collect();
     let secrets = secrets
-        .context("the manager's answer has no group secret: its version does not fit this one")?;
+        .context("the manager sent no group secret: its version is incompatible with this one")?;
     write_atomic(peers_file, answer.peers.join("\n").as_bytes())?;
     GroupSecret::keep(&secrets, &settings.secret_file)?;
     tracing::info!(

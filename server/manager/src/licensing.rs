@@ -106,7 +106,7 @@ pub fn keys(licensing: &Licensing) -> Vec<LicenseKey> {
     };
     match LicenseKey::read_all(&file.path) {
         Ok(keys) => lock(&file.keys).clone_from(&keys),
-        Err(error) => tracing::warn!("the former licence keys go on: {error}"),
+        Err(error) => tracing::warn!("keeping the previous licence keys: {error}"),
     }
     lock(&file.keys).clone()
 }
@@ -268,7 +268,7 @@ fn problem(licensing: &Licensing, state: &ClusterState, record: &LicenseRecord) 
         match license.claims == record.claims {
             true => Ok(()),
             false => Err(LicenseError::Claims(
-                "its text says something else than what was installed".into(),
+                "its text does not match the installed claims".into(),
             )),
         }
     });
@@ -321,7 +321,7 @@ async fn hand_over(licensing: &Licensing, state: &ClusterState, found: &Found) {
     );
     let deadline = Instant::now() + CHANGE_WITHIN;
     if let Err(error) = licensing.group.transfer_leadership(to.id, deadline).await {
-        tracing::warn!("the leadership was not handed over: {error}");
+        tracing::warn!("cannot transfer leadership: {error}");
     }
 }
 

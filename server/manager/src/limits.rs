@@ -110,13 +110,14 @@ impl Limits {
         let place = token.places.clone().try_acquire_owned();
         let place = place.map_err(|_| {
             let detail = format!(
-                "{limit} requests of this token are being worked on, which is its limit on a manager: wait for an answer"
+                "this token has reached its limit of {limit} concurrent requests per manager: wait for one to finish"
             );
             too_many("token-concurrency", detail, Duration::from_secs(1))
         })?;
         if scope.requests_per_s.is_some() {
             token.bucket.take(now, rate, rate).map_err(|wait| {
-                let detail = format!("this token may ask {rate} times a second on a manager");
+                let detail =
+                    format!("this token is limited to {rate} requests a second per manager");
                 too_many("token-rate", detail, wait)
             })?;
         }
@@ -214,7 +215,7 @@ fn whole(address: IpAddr) -> IpAddr {
 fn guessing(wait_s: f64) -> TooMany {
     too_many(
         "too-many-guesses",
-        "too many wrong tokens came from this address, so no new one is looked at from there for a while".into(),
+        "too many wrong tokens came from this address: try again later".into(),
         Duration::from_secs_f64(wait_s),
     )
 }

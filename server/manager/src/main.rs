@@ -38,7 +38,7 @@ fn start_again() -> ExitCode {
         }
         Err(error) => error,
     };
-    tracing::error!("this program cannot start itself again, so it has to be started: {error}");
+    tracing::error!("automatic restart failed, so start the manager by hand: {error}");
     ExitCode::FAILURE
 }
 

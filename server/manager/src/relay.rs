@@ -21,15 +21,15 @@ pub const CANDIDATE: Uuid = Uuid::from_u128(u128::MAX - 3);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AskNodeError {
     #[error(
-        "the node has no session with the leader, so nothing was asked: `nodes show` says since when it is silent"
+        "the node has no session with the leader, so nothing was sent: `nodes show` says when it was last seen"
     )]
     NoSession,
-    #[error("the node has as many questions to answer as it takes: try again in some seconds")]
+    #[error("the node is busy: try again in a few seconds")]
     Busy,
     #[error("the session with the node ended before its answer: it may or may not have done it")]
     Ended,
     #[error(
-        "the node did not answer within {0} s: it may or may not have done it. One of an older version never does: upgrade it"
+        "the node did not answer within {0} s: it may or may not have done it. If it runs an older version, upgrade it"
     )]
     Late(u64),
     #[error("{0}: the node was not asked, or its answer is lost")]

@@ -49,7 +49,7 @@ pub async fn start(listen: SocketAddr, board: Arc<StatusBoard>) -> Result<Socket
     let service = router.into_make_service_with_connect_info::<Peer>();
     tokio::spawn(async move {
         if let Err(error) = axum::serve(door, service).await {
-            tracing::error!("the node's own API ended: {error}");
+            tracing::error!("the node's API stopped: {error}");
         }
     });
     Ok(address)

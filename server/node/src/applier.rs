@@ -88,7 +88,7 @@ impl Applier {
                 true
             }
             Err(error) => {
-                tracing::error!("the last good version {number} does not come up: {error}");
+                tracing::error!("cannot start the last good version {number}: {error}");
                 false
             }
         }
@@ -168,7 +168,7 @@ impl Applier {
             Decision::Ignore => {
                 let seen = self.standing().seen;
                 tracing::warn!(
-                    "an order of {} is ignored: that of {seen} was taken already",
+                    "ignoring an order of {}: already accepted one of {seen}",
                     order.at
                 );
             }

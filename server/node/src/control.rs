@@ -67,7 +67,7 @@ pub enum ControlError {
          free five minutes after its stop, or at once with `krakend-cluster-manager nodes remove NODE`"
     )]
     NotRunning(String, std::io::Error),
-    #[error("the node ended without a word: {0}")]
+    #[error("the node exited without answering: {0}")]
     Silent(std::io::Error),
     #[error("the node did not leave within {0:?}")]
     Late(Duration),

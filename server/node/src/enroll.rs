@@ -24,9 +24,9 @@ pub enum EnrollError {
     Trust(#[from] TlsError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("making the node's key failed: {0}")]
+    #[error("cannot generate the node's key: {0}")]
     Key(#[from] rcgen::Error),
-    #[error("the manager at {at} does not enrol this node: {message}")]
+    #[error("the manager at {at} refused to enrol this node: {message}")]
     Refused { at: String, message: String },
     #[error("the manager at {0} did not answer the enrolment in time")]
     Silent(String),
@@ -61,7 +61,7 @@ pub async fn enroll(
             at: address.into(),
             message: match status.source() {
                 // What the manager says has none. Its port for managers lets nobody in who has no certificate yet.
-                Some(_) => "the connection broke off; is it the port for nodes, 7000?".into(),
+                Some(_) => "the connection was closed; is it the port for nodes, 7000?".into(),
                 None => status.message().to_owned(),
             },
         })?;

@@ -7,7 +7,7 @@ use crate::disk;
 use crate::settings::Settings;
 
 const ADVICE: &str =
-    "make one with `krakend-cluster-manager token create-join > /etc/krakend/join-token`";
+    "create one with `krakend-cluster-manager token create-join > /etc/krakend/join-token`";
 
 /// Why there is no usable token.
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +16,7 @@ pub enum JoinTokenError {
     Missing(SecretError),
     #[error("the join token {0}")]
     File(SecretError),
-    #[error("the join token is not one of this program's: {0}; {ADVICE}")]
+    #[error("invalid join token: {0}; {ADVICE}")]
     Malformed(&'static str),
     #[error("the join token is for a manager, not for a node; {ADVICE}")]
     ForManager,

@@ -121,7 +121,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         Some(taken_up) => taken_up,
         None => {
             tracing::error!(
-                "the data directory's disk takes no writes: the gateway serves, and the rest of this node starts once it does"
+                "the data directory is not writable: the gateway is serving, and the rest of this node starts once it is"
             );
             tokio::select! {
                 taken_up = taking_up => taken_up??,
@@ -197,12 +197,12 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     };
     notifier.stopping();
     tracing::info!(
-        "{name}: ending; open requests have {:?}",
+        "{name}: stopping; open requests have {:?} to finish",
         settings.shutdown_grace
     );
     tokio::spawn(async move {
         signals.again().await;
-        tracing::warn!("a second signal: ending at once");
+        tracing::warn!("a second signal: stopping immediately");
         std::process::exit(1);
     });
     // The gateway first: only then its counters are final.
@@ -214,7 +214,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         sampler.sample().await;
     });
     if (tokio::time::timeout(LAST_SAMPLE_WITHIN, last_sample).await).is_err() {
-        tracing::error!("the disk takes no writes: the last statistics are lost");
+        tracing::error!("the disk is not writable: the last statistics are lost");
     }
     phase.send_replace(Phase::Leaving {
         until: Instant::now() + GOODBYE_WITHIN,
@@ -260,7 +260,7 @@ fn take_up(
     let requests = control::listen(directory).unwrap_or_else(|error| {
         // A disk that can only be read any more is no reason not to serve.
         tracing::error!(
-            "the socket of `krakend-node leave` and `compare` in {} is not opened: {error}",
+            "cannot open the socket for `krakend-node leave` and `compare` in {}: {error}",
             directory.display()
         );
         Requests::none()
@@ -358,7 +358,7 @@ async fn serve_local(
         Ok(_) => tracing::info!("serving the local configuration"),
         // Alone, nothing would ever change that.
         Err(error) if settings.seeds.is_empty() => return Err(error.into()),
-        Err(error) => tracing::error!("the local configuration does not come up: {error}"),
+        Err(error) => tracing::error!("cannot start the local configuration: {error}"),
     }
     Ok(())
 }

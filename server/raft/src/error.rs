@@ -14,11 +14,11 @@ pub enum OpenError {
     #[error(transparent)]
     Log(#[from] LogError),
     #[error(
-        "{0}. No other manager is known that could give back what is lost: restore a backup, or move the data directory away and begin a new group"
+        "{0}. No other manager is known to recover it from: restore a backup, or move the data directory away and start a new group"
     )]
     DamagedAlone(#[source] LogError),
     #[error(
-        "neither the applied state nor a snapshot reaches to where the log begins (entry {purged}), and no other manager is known that could give them back: restore a backup"
+        "neither the applied state nor a snapshot reaches the start of the log (entry {purged}), and no other manager is known to recover them from: restore a backup"
     )]
     StateLost { purged: u64 },
     #[error(transparent)]
@@ -27,9 +27,9 @@ pub enum OpenError {
     State(#[from] StateError),
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    #[error("the group's timers do not fit together: {0}")]
+    #[error("the group's timers are inconsistent: {0}")]
     Timers(String),
-    #[error("Raft does not start: {0}")]
+    #[error("cannot start Raft: {0}")]
     Raft(String),
     #[error("a thread for Raft cannot be started: {0}")]
     Thread(#[source] io::Error),
@@ -50,9 +50,9 @@ pub enum FormError {
         theirs: Uuid,
         peer: String,
     },
-    #[error("the identity cannot be kept: {0}")]
+    #[error("cannot save the identity: {0}")]
     Identity(#[from] IdentityError),
-    #[error("Raft does not start the group: {0}")]
+    #[error("cannot initialise the group: {0}")]
     Raft(String),
     #[error("{0}")]
     Refused(ChangeError),
@@ -74,17 +74,17 @@ pub enum ProposeError {
     )]
     NoLeader,
     /// It may be written or not; a retry with the same idempotency key is safe.
-    #[error("whether this was written is not known: {reason}")]
+    #[error("the outcome of this write is unknown: {reason}")]
     Indeterminate { reason: String },
     /// Nothing was written.
     #[error("this manager is stopping, so nothing was written")]
     Stopped,
     /// Nothing was written.
-    #[error("a command of {bytes} bytes is beyond the limit of {limit}: nothing was written")]
+    #[error("a command of {bytes} bytes exceeds the limit of {limit}: nothing was written")]
     TooLarge { bytes: usize, limit: usize },
     /// Nothing was written.
     #[error(
-        "the leader's clock is {off} the others', so it writes nothing and hands the leadership on: correct its clock (NTP)"
+        "the leader's clock is {off} the others', so it writes nothing and transfers leadership: correct its clock (NTP)"
     )]
     ClockOff { off: String },
     /// Nothing was written.
@@ -107,7 +107,7 @@ pub enum ProposeError {
     SecretNotHeld { secret: String, who: String },
     /// Nothing was written, and nothing will be.
     #[error(
-        "the time was over while this waited for its turn on the leader, so nothing was written: the group is busy or waits for a majority, try again with more time"
+        "timed out in the leader's queue, so nothing was written: the group is busy or waiting for a majority, retry with a longer timeout"
     )]
     NotBegun,
 }
@@ -123,13 +123,13 @@ impl ProposeError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error(
-        "the group has no leader: a majority of managers must be up and reach each other; a stale read is answered all the same"
+        "the group has no leader: a majority of managers must be up and reach each other; stale reads still work"
     )]
     NoLeader,
     #[error("the leader could not confirm within {waited:.1?} that it still leads: {reason}")]
     Timeout { waited: Duration, reason: String },
     #[error(
-        "the state of this manager differs from the majority's, so it gives no reads: ask another manager, and restart this one"
+        "the state of this manager differs from the majority's, so it refuses reads: ask another manager, and restart this one"
     )]
     Quarantined,
     #[error("this manager is stopping")]
@@ -139,7 +139,7 @@ pub enum ReadError {
 /// A change of the membership that did not happen, or not completely.
 #[derive(Debug, thiserror::Error, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ChangeError {
-    #[error("the group has no leader that could change its members")]
+    #[error("the group has no leader, so its members cannot be changed")]
     NoLeader,
     #[error("there is no manager {0} in the group")]
     NoSuchManager(Uuid),
@@ -149,9 +149,7 @@ pub enum ChangeError {
         "manager {0} is a member with another data directory: a wiped manager needs a new id, so remove `identity.json` from its data directory"
     )]
     Wiped(Uuid),
-    #[error(
-        "manager {0} still answers: only one whose log was damaged is replaced, and that one has stopped"
-    )]
+    #[error("manager {0} still answers: only a stopped manager with a damaged log can be replaced")]
     StillThere(Uuid),
     #[error("manager {id} is {behind} entries behind and has to catch up first")]
     CatchingUp { id: Uuid, behind: u64 },
@@ -168,7 +166,7 @@ pub enum ChangeError {
     #[error("Raft refused the change: {0}")]
     Refused(String),
     #[error(
-        "manager {0} was removed from the group, and an id is not let in twice: to have this machine again, empty its `data_dir` and give it a new join token (`krakend-cluster-manager managers add`)"
+        "manager {0} was removed from the group, and ids cannot be reused: to add this machine again, empty its `data_dir` and give it a new join token (`krakend-cluster-manager managers add`)"
     )]
     Removed(Uuid),
     #[error(

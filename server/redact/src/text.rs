@@ -406,7 +406,7 @@ mod tests {
         for text in [
             "secret_file: /etc/krakend/group-secret",
             "token_file=/x/y",
-            "the join token ran out: create another with `token create-join`",
+            "the join token has expired: create another with `token create-join`",
             "2026-11-21T10:00:00Z manager-1 leads, term 4, index 120",
             "digest 44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a",
             "http://backend:8080/a?x=1",

@@ -90,12 +90,12 @@ fn split(written: &str, usual: u16) -> Result<(String, Option<u16>), String> {
     }
     let port = |text: &str| {
         let port = text.parse::<u16>();
-        port.map_err(|_| format!("{text:?} is no port: write a number up to 65535"))
+        port.map_err(|_| format!("{text:?} is not a port: use a number up to 65535"))
     };
     if let Some((address, rest)) = text.strip_prefix('[').and_then(|it| it.split_once(']')) {
         let address: Ipv6Addr = address
             .parse()
-            .map_err(|_| format!("{address:?} is no IPv6 address"))?;
+            .map_err(|_| format!("{address:?} is not an IPv6 address"))?;
         let port = match rest.strip_prefix(':') {
             Some(rest) => Some(port(rest)?),
             None if rest.is_empty() => None,
@@ -126,7 +126,7 @@ fn bare_ipv6(text: &str, usual: u16) -> Result<(String, Option<u16>), String> {
             Ok((format!("[{address}]"), Some(port)))
         }
         (Some(whole), Some((address, port))) if port >= LEAST_LIKELY_PORT => Err(format!(
-            "it has two meanings: write [{address}]:{port} or [{whole}]:{usual}"
+            "it is ambiguous: write [{address}]:{port} or [{whole}]:{usual}"
         )),
         (Some(whole), _) => Ok((format!("[{whole}]"), None)),
         (None, Some((address, port))) => Ok((format!("[{address}]"), Some(port))),
@@ -164,12 +164,12 @@ mod tests {
     fn what_has_two_meanings_or_none_says_what_to_write() {
         for (written, says) in [
             ("fd00::1:7100", "[fd00::1]:7100 or [fd00::1:7100]:7000"),
-            ("manager-1:http", "no port"),
+            ("manager-1:http", "not a port"),
             ("manager-1:70000", "65535"),
             ("http://manager-1:7000/v1", "nothing else"),
             ("a:1 b:2", "nothing else"),
             ("[fd00::1", "neither"),
-            ("[manager-1]:7000", "no IPv6"),
+            ("[manager-1]:7000", "not an IPv6"),
             (":7000", "host is missing"),
             ("", "host is missing"),
         ] {
@@ -190,7 +190,7 @@ mod tests {
         ] {
             assert_eq!(listen(written).as_deref(), Ok(meant), "{written}");
         }
-        let error = listen("localhost").expect_err("no port");
+        let error = listen("localhost").expect_err("not a port");
         assert!(error.contains("host:port"), "{error}");
         let local = bind_address("localhost:7080");
         assert_eq!(local, Ok(SocketAddr::from(([127, 0, 0, 1], 7080))));

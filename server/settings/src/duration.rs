@@ -1,6 +1,6 @@
 /// Seconds of `90s`, `15m`, `24h`, `30d`, or several of them: `1h30m`.
 pub fn parse_duration(text: &str) -> Result<u64, String> {
-    let help = || format!("{text:?} is no duration: write for instance 90s, 15m, 24h or 30d");
+    let help = || format!("{text:?} is not a duration: use for example 90s, 15m, 24h or 30d");
     let text = text.trim().to_lowercase().replace(' ', "");
     let mut seconds = 0_u64;
     let mut rest = text.as_str();

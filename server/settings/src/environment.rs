@@ -45,7 +45,7 @@ impl Sources {
             if !known.contains(&key) {
                 let hint = self.hint(&key, &known);
                 found.warnings.push(format!(
-                    "the environment variable {name} does nothing: there is no setting `{key}`; {hint}"
+                    "the environment variable {name} is ignored: there is no setting `{key}`; {hint}"
                 ));
                 continue;
             }

@@ -112,7 +112,7 @@ impl Sources {
         let place = reason.rfind(" at line ").map_or("", |at| &reason[at..]);
         if let Some((_, file)) = self.secrets.iter().find(|(secret, _)| *secret == key) {
             return format!(
-                "{before}a settings file is not secret enough for `{key}`{place}: put it into a file that `{file}` names, or into the environment"
+                "{before}`{key}`{place} is a secret and does not belong in a settings file: put it in a file named by `{file}`, or in the environment"
             );
         }
         let hint = self.hint(key, known);

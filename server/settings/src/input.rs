@@ -36,7 +36,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     match bytes.is_empty() {
         true => Err(io::Error::new(
             ErrorKind::UnexpectedEof,
-            "nothing came on standard input",
+            "standard input is empty",
         )),
         false => Ok(INPUT.get_or_init(|| bytes).clone()),
     }

@@ -8,9 +8,9 @@ pub enum SettingsError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("the settings file {} is wrong: {reason}", path.display())]
+    #[error("the settings file {} is invalid: {reason}", path.display())]
     File { path: PathBuf, reason: String },
-    #[error("the environment variable {name} is wrong: {reason}")]
+    #[error("the environment variable {name} is invalid: {reason}")]
     Environment { name: String, reason: String },
     #[error("{key} is {value:?}: {reason}")]
     Value {

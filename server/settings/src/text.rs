@@ -7,7 +7,7 @@ use std::{io, path::Path};
 pub enum TextError {
     #[error("it is not UTF-8 (byte {0}): save it as UTF-8")]
     NotUtf8(usize),
-    #[error("it begins like UTF-16 and goes on otherwise: save it as UTF-8")]
+    #[error("it is not valid UTF-16: save it as UTF-8")]
     BrokenUtf16,
 }
 

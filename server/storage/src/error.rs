@@ -34,7 +34,7 @@ pub enum LogError {
         offset: u64,
         reason: String,
     },
-    #[error("the Raft log in {} does not open: {reason}", dir.display())]
+    #[error("cannot open the Raft log in {}: {reason}", dir.display())]
     Open { dir: PathBuf, reason: String },
     #[error("the Raft log refused {what}: {reason}")]
     Refused { what: &'static str, reason: String },
@@ -69,7 +69,7 @@ pub enum StateError {
         key: String,
         reason: String,
     },
-    #[error("the state store in {} does not open: {reason}", dir.display())]
+    #[error("cannot open the state store in {}: {reason}", dir.display())]
     Open { dir: PathBuf, reason: String },
     #[error("the state store in {} cannot be written: {reason}", dir.display())]
     Write { dir: PathBuf, reason: String },

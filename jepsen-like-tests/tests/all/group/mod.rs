@@ -205,6 +205,23 @@ impl Group {
         .await
     }
 
+    /// The messages of this kind of event, newest first, once there is one.
+    pub async fn messages(&self, at: usize, kind: &str) -> Result<Vec<String>> {
+        until(kind, LIMIT, || async {
+            let ask = Ask::get(format!("/v1/events?history=true&kind={kind}"));
+            let list = self.ask(at, ask).await?.json()?;
+            let events = list["events"].as_array().into_iter().flatten();
+            let found: Vec<_> = events
+                .filter_map(|it| it["message"].as_str().map(String::from))
+                .collect();
+            Ok(match found.is_empty() {
+                true => Seen::No(list.to_string()),
+                false => Seen::Yes(found),
+            })
+        })
+        .await
+    }
+
     pub async fn follower(&self) -> Result<usize> {
         Ok((self.leader().await? + 1) % self.managers.len())
     }

@@ -63,7 +63,7 @@ pub enum Debug {
     Bundle {
         /// File to write; `-` writes to standard output [default: krakend-cluster-<time>.tar.gz]
         file: Option<PathBuf>,
-        /// Settings files of this machine that go along, scrubbed [default: those in /etc/krakend that can be read]
+        /// Local settings files to include, without their secrets [default: those in /etc/krakend that can be read]
         #[arg(long, value_name = "FILE")]
         settings_file: Vec<PathBuf>,
     },

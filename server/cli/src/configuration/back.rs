@@ -22,7 +22,7 @@ pub async fn last_good(client: &ApiClient, fleet: &str, asks: bool) -> anyhow::R
     let found = all.fleets.into_iter().find(|it| it.name == fleet);
     let to = found.as_ref().and_then(|it| it.roll_back_to);
     let to = to.with_context(|| {
-        format!("no other version of fleet {fleet} is known to have served well: choose one of `config list --fleet {fleet}`")
+        format!("no other version of fleet {fleet} is known to have served well: pick one from `config list --fleet {fleet}`")
     })?;
     if !asks || !found.is_some_and(|it| it.serves_well) {
         return Ok(to);

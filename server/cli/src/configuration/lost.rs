@@ -98,11 +98,11 @@ fn lost(diff: &api::ConfigurationDiff, counted: Option<&api::Statistics>) -> Vec
 fn text(fleet: &str, lost: &[Lost], is_counted: bool) -> String {
     let count = u32::try_from(lost.len()).unwrap_or(u32::MAX);
     let mut lines = vec![format!(
-        "{} of fleet {fleet} will be gone{}",
+        "{} of fleet {fleet} will be removed{}",
         plural(count, "endpoint"),
         match is_counted {
-            true => ", with these requests within the last day:",
-            false => " (their requests are not known):",
+            true => ", with these requests in the last day:",
+            false => " (request counts unavailable):",
         }
     )];
     let told = lost.iter().take(MAX_TOLD);
@@ -120,7 +120,7 @@ fn text(fleet: &str, lost: &[Lost], is_counted: bool) -> String {
 
 fn agrees() -> anyhow::Result<bool> {
     let mut terminal = std::io::stderr();
-    write!(terminal, "Publish all the same? [y/N] ")?;
+    write!(terminal, "Publish anyway? [y/N] ")?;
     terminal.flush()?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
@@ -171,7 +171,7 @@ mod tests {
         let found = lost(&diff, Some(&counted));
         assert_eq!(
             text("default", &found, true),
-            "2 endpoints of fleet default will be gone, with these requests within the last day:\n- GET /orders: 1234\n- GET /old: none"
+            "2 endpoints of fleet default will be removed, with these requests in the last day:\n- GET /orders: 1234\n- GET /old: none"
         );
         let unknown = text("default", &lost(&diff, None), false);
         assert!(unknown.ends_with("not known):\n- GET /old\n- GET /orders"));

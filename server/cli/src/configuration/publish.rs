@@ -19,10 +19,10 @@ const MAX_TOLD: usize = 20;
 /// What follows a publication.
 #[derive(Clone, Copy, clap::Args)]
 pub struct After {
-    /// Wait up to 5 minutes until every node has taken it over, and end as `config wait` does
+    /// Wait up to 5 minutes until every node has applied it, and exit as `config wait` does
     #[arg(long)]
     wait: bool,
-    /// Show changed secrets, too; otherwise one sees only where they differ, because such output ends in logs
+    /// Show the values of changed secrets; they are hidden by default because output ends up in logs
     #[arg(long)]
     show_secrets: bool,
 }

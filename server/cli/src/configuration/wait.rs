@@ -135,7 +135,7 @@ fn verdict(rollout: &api::Rollout, limit: Duration) -> anyhow::Result<String> {
     if rollout.progress.total == 0 {
         let (number, fleet) = (rollout.version, &rollout.fleet);
         let text = format!(
-            "no node of fleet {fleet} was up within {} s, so nobody has tried v{number}: see `krakend-cluster-manager nodes --fleet {fleet}`",
+            "no node of fleet {fleet} came up within {} s, so v{number} is untested: see `krakend-cluster-manager nodes --fleet {fleet}`",
             limit.as_secs()
         );
         return Err(Ended::with(LATE, text));

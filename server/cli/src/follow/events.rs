@@ -100,7 +100,7 @@ impl Reader {
         if self.has_begun {
             let after = &self.after;
             let lost = anyhow::anyhow!(
-                "events after {after} up to index {oldest} are no longer kept, and missing here"
+                "skipped events after {after} up to index {oldest}: they are no longer kept"
             );
             failure::tell(&lost, self.output);
         }

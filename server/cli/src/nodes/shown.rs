@@ -58,14 +58,14 @@ pub fn shown(node: &api::Node) -> String {
     let free = node.free_version_since.as_ref();
     add(
         "Free",
-        free.map(|it| format!("version since {it}: its lease has ended")),
+        free.map(|it| format!("version since {it}: its lease has expired")),
     );
     let twin = node.duplicate_since.as_ref();
     add(
         "Duplicate",
         twin.map(|since| {
             let at = node.duplicate_addresses.join(" and at ");
-            format!("two processes use this id since {since}, at {at}: copied directory or cloned machine?")
+            format!("two processes have used this id since {since}, at {at}: copied directory or cloned machine?")
         }),
     );
     add("Moved", node.moved.as_ref().map(moved));
@@ -111,9 +111,9 @@ pub fn removed(node: &api::Node) -> String {
     let name = &node.name;
     match node.state {
         api::NodeState::Active => format!(
-            "{name} is removed, but it runs and joins again while there is a seat: `krakend-node leave` on its machine takes it out for good"
+            "removed {name}, but it is still running and will rejoin if a seat is free: run `krakend-node leave` on its machine to remove it permanently"
         ),
-        _ => format!("{name} is removed; its seat is free"),
+        _ => format!("removed {name}; its seat is free"),
     }
 }
 

@@ -53,15 +53,17 @@ pub struct StatisticsQuery {
 /// A range or step that cannot be answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    #[error("`from` must lie before `to`")]
+    #[error("`from` must be before `to`")]
     Empty,
     #[error("the range is longer than 31 days: hours are kept for 30 days")]
     TooLong,
     #[error("`step` must be a multiple of {}: windows of this range are that long", if *.0 == HOUR_MS { "1h" } else { "60s" })]
     Step(u64),
-    #[error("a `step` below 60s is 10s, 20s or 30s, and within the last ten minutes")]
+    #[error("a `step` below 60s must be 10s, 20s or 30s, and covers only the last ten minutes")]
     Live,
-    #[error("these are {0} steps, more than {MAX_STEPS}: take a longer `step` or a shorter range")]
+    #[error(
+        "the range has {0} steps, more than {MAX_STEPS}: use a longer `step` or a shorter range"
+    )]
     TooManySteps(u64),
 }
 

@@ -41,7 +41,10 @@ impl Transaction<'_> {
                 let reason: String = reason.chars().take(MAX_REASON).collect();
                 let since_ms = self.state.backup.failing.as_ref().map(|it| it.since_ms);
                 if since_ms.is_none() {
-                    let text = format!("no backup was written: {reason}");
+                    let text = self.state.worded(
+                        format!("backup failed: {reason}"),
+                        format!("no backup was written: {reason}"),
+                    );
                     self.backup_event(EventKind::BackupFailed, *manager_id, &text);
                 }
                 self.state.backup.failing = Some(FailedBackup {

@@ -139,7 +139,10 @@ impl Transaction<'_> {
             }
             None => (
                 EventKind::ClockRight,
-                format!("the clock of {name} is right again"),
+                self.state.worded(
+                    format!("the clock of {name} is back in sync"),
+                    format!("the clock of {name} is right again"),
+                ),
             ),
         };
         self.event(kind, text).about(manager_id, &name);

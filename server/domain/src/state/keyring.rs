@@ -76,7 +76,10 @@ impl Transaction<'_> {
         ring.revision += 1;
         ring.in_use = id;
         ring.in_use_revision = ring.revision;
-        let text = format!("{by} put the gossip key {} into use", Keyring::name(id));
+        let text = self.state.worded(
+            format!("{by} switched to the gossip key {}", Keyring::name(id)),
+            format!("{by} put the gossip key {} into use", Keyring::name(id)),
+        );
         self.keyring_changed(text)
     }
 

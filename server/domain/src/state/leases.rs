@@ -44,10 +44,12 @@ impl Transaction<'_> {
         let told = self.told_since(oldest);
         for node in ended {
             if !told.contains(&(node.id, node.lease_until_ms)) {
-                let text = format!(
+                let text = self.state.worded(format!("{}: its lease has ended and it is out of contact: it serves with the free version's limits",
+                    node.name
+                ), format!(
                     "{}: its lease has ended and nobody has heard of it: it serves with the limits of the free version",
                     node.name
-                );
+                ));
                 self.event(EventKind::NodeLeaseEnded, text).node(&node);
             }
         }

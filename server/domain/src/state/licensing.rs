@@ -23,7 +23,10 @@ impl Transaction<'_> {
         self.changed(RecordKey::License);
         self.event(
             EventKind::LicenseInstalled,
-            format!("{by} installed the licence of {subscriber} for {nodes} nodes"),
+            self.state.worded(
+                format!("{by} installed the {nodes}-node licence of {subscriber}"),
+                format!("{by} installed the licence of {subscriber} for {nodes} nodes"),
+            ),
         );
         self.tell_license_state();
         Ok(Applied::LicenseInstalled {

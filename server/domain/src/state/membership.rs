@@ -97,7 +97,17 @@ impl Transaction<'_> {
             ManagerChange::Moved => (EventKind::ManagerMoved, "is reached elsewhere"),
             ManagerChange::Led => (EventKind::LeadershipTransferred, "was given the lead"),
         };
-        self.event(kind, format!("{name} {what}: {by}"))
+        let released = format!("{name} {what}: {by}");
+        // `by` is the name of a token, or the leader's own reason.
+        let is_caller = self.state.tokens().any(|token| token.name == by);
+        let text = match (change, is_caller) {
+            (ManagerChange::Promoted, true) => format!("{by} promoted {name} to voter"),
+            (ManagerChange::Removed, true) => format!("{by} removed {name}"),
+            (ManagerChange::Led, true) => format!("{by} made {name} the leader"),
+            (ManagerChange::Moved, _) => format!("{name} changed its address: {by}"),
+            _ => released.clone(),
+        };
+        self.event(kind, self.state.worded(text, released))
             .about(id, name);
         Ok(Applied::Done)
     }

@@ -34,6 +34,7 @@ mod summary;
 mod tokens;
 mod transaction;
 mod troubles;
+mod wording;
 
 #[cfg(test)]
 mod tests;
@@ -57,6 +58,7 @@ use crate::{
 use node_table::NodeTable;
 pub use pruning::{DEFAULT_KEEP_VERSIONS, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS};
 use transaction::Transaction;
+pub use wording::plural;
 
 /// Everything that the managers agree on. Cloning is cheap: the maps share their structure.
 #[derive(Clone, Debug, Default)]

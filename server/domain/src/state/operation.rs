@@ -62,7 +62,10 @@ impl Transaction<'_> {
             ),
             false => (
                 EventKind::NodeUndrained,
-                format!("{by} let {name} take traffic again"),
+                self.state.worded(
+                    format!("{by} undrained {name}"),
+                    format!("{by} let {name} take traffic again"),
+                ),
             ),
         };
         self.event(kind, text).node(&node);
@@ -84,7 +87,10 @@ impl Transaction<'_> {
             ),
             Some(problem) => (
                 EventKind::GatewayRestartFailed,
-                format!("{by} wanted to restart the gateway of {name}: {problem}"),
+                self.state.worded(
+                    format!("{by} failed to restart the gateway of {name}: {problem}"),
+                    format!("{by} wanted to restart the gateway of {name}: {problem}"),
+                ),
             ),
         };
         self.event(kind, text).node(&node);
@@ -103,7 +109,10 @@ impl Transaction<'_> {
                 return Ok(Applied::Unchanged);
             }
             self.changed(RecordKey::Drift(node_id));
-            let text = format!("the gateway file of {name} is again what the node wrote");
+            let text = self.state.worded(
+                format!("the gateway file of {name} is restored"),
+                format!("the gateway file of {name} is again what the node wrote"),
+            );
             self.event(EventKind::DriftGone, text).node(&node);
             return Ok(Applied::Done);
         };

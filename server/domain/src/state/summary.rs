@@ -111,7 +111,7 @@ pub(super) fn before(state: &ClusterState, command: &Command) -> Summary {
         Command::InstallLicense(record) => {
             Summary::new("install-license", record.claims.subscriber.as_str())
                 .before(license_line(state))
-                .then(claims_line(&record.claims))
+                .then(claims_line(state, &record.claims))
         }
         Command::RemoveLicense { .. } => Summary::new("remove-license", "licence")
             .before(license_line(state))
@@ -136,7 +136,7 @@ pub(super) fn before(state: &ClusterState, command: &Command) -> Summary {
             match record.role {
                 JoinRole::Node => Summary::new("create-join-token", record.id.to_string())
                     .fleet(&record.fleet)
-                    .then(format!("for {uses} node(s), until {until}")),
+                    .then(format!("for {}, until {until}", state.nodes_worded(uses))),
                 JoinRole::Manager => Summary::new("invite-manager", record.id.to_string())
                     .then(format!("for one manager, until {until}")),
             }
@@ -254,12 +254,19 @@ fn node_line(node: &NodeRecord) -> String {
 }
 
 fn license_line(state: &ClusterState) -> Option<String> {
-    state.license.as_ref().map(|it| claims_line(&it.claims))
+    state
+        .license
+        .as_ref()
+        .map(|it| claims_line(state, &it.claims))
 }
 
-fn claims_line(claims: &Claims) -> String {
-    let (level, nodes, until) = (&claims.level, claims.max_nodes, day(claims.expires_ms));
-    format!("{level}, {nodes} node(s), until {until}")
+fn claims_line(state: &ClusterState, claims: &Claims) -> String {
+    let (level, nodes, until) = (
+        &claims.level,
+        state.nodes_worded(claims.max_nodes),
+        day(claims.expires_ms),
+    );
+    format!("{level}, {nodes}, until {until}")
 }
 
 fn token_line(token: &TokenRecord) -> String {

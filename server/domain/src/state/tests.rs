@@ -12,6 +12,7 @@ mod sharing;
 mod time;
 mod troubles;
 mod watching;
+mod wording;
 
 use bytes::Bytes;
 use proptest::prelude::*;

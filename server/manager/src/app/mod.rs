@@ -184,7 +184,7 @@ fn announce(settings: &Settings, group: &GroupHandle) {
     );
     if !settings.https.is_on() && !http::is_loopback(&settings.listen_http) {
         tracing::warn!(
-            "the web interface and API on {} speak plain HTTP beyond this machine: tokens can be read on the way; set `https: auto` or `https_certificate_file`, put TLS in front, or listen on loopback",
+            "the dashboard and API on {} use plain HTTP beyond this machine, so tokens can be intercepted: set `https: auto` or `https_certificate_file`, put TLS in front, or listen on loopback",
             settings.listen_http
         );
     }
@@ -239,14 +239,14 @@ async fn wait(app: &App, tasks: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Res
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
         () = app.group.wants_rebuild() => {
-            tracing::warn!("this manager's state differs from the others': it starts again to rebuild it");
+            tracing::warn!("this manager's state differs from the others': restarting to rebuild it");
             Err(StartAgain.into())
         }
         reason = app.group.fatal() => {
-            anyhow::bail!("the Raft group member stopped: {reason}; restart it, its data directory says more")
+            anyhow::bail!("the Raft group member stopped: {reason}; check its data directory and restart it")
         }
         ended = tasks.join_next() => match ended {
-            Some(Ok(Ok(()))) | None => anyhow::bail!("a part of the manager ended by itself"),
+            Some(Ok(Ok(()))) | None => anyhow::bail!("a task of the manager stopped unexpectedly"),
             Some(Ok(Err(error))) => Err(error),
             Some(Err(error)) => Err(error.into()),
         },

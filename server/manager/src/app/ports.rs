@@ -50,18 +50,16 @@ fn port_error(key: &str, address: &str, error: &std::io::Error) -> anyhow::Error
     use std::io::ErrorKind::{AddrInUse, AddrNotAvailable, InvalidInput, PermissionDenied};
     let text = match error.kind() {
         AddrNotAvailable => format!(
-            "{key} {address} is no address of this machine: correct it, or start again when the network is up"
+            "{key} {address} is not an address of this machine: correct it, or start again when the network is up"
         ),
         AddrInUse => format!(
             "{key} {address} is in use by another program: stop it (`ss -tulpn` names it), or set {key} to a free port"
         ),
         InvalidInput | PermissionDenied => {
-            let text = format!("{key} {address} cannot be listened on: {error}");
+            let text = format!("cannot listen on {key} {address}: {error}");
             return WrongSettings(text).into();
         }
-        _ => format!(
-            "{key} {address} cannot be listened on: {error}; correct it, or start again when that has passed"
-        ),
+        _ => format!("cannot listen on {key} {address}: {error}; correct it, or try again later"),
     };
     anyhow::anyhow!(text)
 }

@@ -18,12 +18,12 @@ pub fn open_trust(settings: &Settings) -> anyhow::Result<Trust> {
     }
     std::fs::create_dir_all(&settings.data_dir).with_context(|| {
         let dir = settings.data_dir.display();
-        format!("the data directory {dir} cannot be made: run this as a user who may, or name another with `data_dir`")
+        format!("cannot create the data directory {dir}: check its permissions, or set another `data_dir`")
     })?;
     let path = &settings.secret_file;
     let secrets = match begins_alone(settings) {
         true => {
-            tracing::info!("made a group secret in {}", path.display());
+            tracing::info!("created a group secret in {}", path.display());
             vec![GroupSecret::create(path)?]
         }
         false => read_secrets(settings)?,

@@ -33,26 +33,26 @@ pub struct Issue {
     /// Whose licence it is
     #[arg(long, value_name = "NAME")]
     subscriber: String,
-    /// Name of what was bought, for people
+    /// Name of the plan, for display
     #[arg(long, value_name = "NAME", default_value = "business")]
     level: String,
     /// How many nodes may run
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_nodes: u32,
-    /// Name of something that was bought, for people: `license show`, the licence page and the nodes show it, and it limits nothing;
+    /// Name of a purchased feature, for display only;
     /// may be given several times
     #[arg(long = "feature", value_name = "NAME")]
     features: Vec<String>,
     /// Days for which it is valid
     #[arg(long, default_value_t = 365)]
     days: u64,
-    /// When it ends, RFC 3339, for instance 2027-12-31T00:00:00Z, instead of --days
+    /// When it expires, RFC 3339, for example 2027-12-31T00:00:00Z, instead of --days
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "days")]
     expires: Option<u64>,
     /// When it begins, RFC 3339 [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     not_before: Option<u64>,
-    /// Days after its end in which everything goes on as before
+    /// Days of grace after it expires
     #[arg(long, default_value_t = 14)]
     grace_days: u32,
     /// Id of the only group that may install it, as `status` shows it [default: any]
@@ -66,7 +66,7 @@ pub struct NewKey {
     /// How it signs
     #[arg(long, default_value = "eddsa")]
     algorithm: Algorithm,
-    /// The file to be made, mode 0600; keep it off the managers. `-` writes it to standard output
+    /// File to create, mode 0600; keep it off the managers. `-` writes it to standard output
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
 }
@@ -101,7 +101,7 @@ impl Issue {
         let key = match (&self.secret_file, &self.key_file) {
             // A new secret, which a manager would want here, is of no group.
             (Some(path), _) if !krakend_settings::exists(path) => bail!(
-                "there is no {}: name the file with the group's secret, which a manager keeps in its data directory where its settings have no `secret_file`",
+                "there is no {}: name the file with the group secret, which is in a manager's data directory unless `secret_file` is set",
                 path.display()
             ),
             (Some(path), _) => IssuerKey::of_group(&GroupSecret::read(path)?),

@@ -22,21 +22,15 @@ use snapshot::Snapshot;
 
 const WRONG_USE: u8 = 2;
 
-const EXAMPLES: &str = "\
-Examples:
+const EXAMPLES: &str = "Examples:
   krakend-cluster-manager                                      run a manager
-  krakend-cluster-manager status                               whether all is well, or why not
-  krakend-cluster-manager token create-join > join-token       what a new node needs to join
-  krakend-cluster-manager config publish krakend.json --wait   give all nodes a configuration";
+  krakend-cluster-manager status                               check the cluster's health
+  krakend-cluster-manager token create-join > join-token       create a token for a new node
+  krakend-cluster-manager config publish krakend.json --wait   send a configuration to all nodes";
 
-const EXIT_CODES: &str = "\
-Commands find their manager by --server or --profile, then KRAKEND_CM_SERVER, then the current profile of \
-~/.config/krakend-cm/config.yml (`current: NAME`, and below `profiles:` for each name `servers`, `token_file` and `ca_file`), and \
-try the next when one does not answer. The token comes from --token-file or --profile, then KRAKEND_CM_TOKEN or \
-KRAKEND_CM_TOKEN_FILE, then the current profile.
+const EXIT_CODES: &str = "Commands find their manager by --server or --profile, then KRAKEND_CM_SERVER, then the current profile of ~/.config/krakend-cm/config.yml (`current: NAME`, and below `profiles:` for each name `servers`, `token_file` and `ca_file`), and try the next when one does not answer. The token comes from --token-file or --profile, then KRAKEND_CM_TOKEN or KRAKEND_CM_TOKEN_FILE, then the current profile.
 
-Exit codes: 0 done, for `status` healthy; 1 trouble, no manager reached; 2 wrong use, for `status` degraded; \
-for `config wait`: 3 a gateway refuses the version, 4 time is over. A manager: 74 damaged files, 78 wrong settings.";
+Exit codes: 0 success (`status`: healthy); 1 error, or no manager reached; 2 usage error (`status`: degraded); for `config wait`: 3 a gateway refuses the version, 4 timed out. A manager: 74 damaged files, 78 invalid settings.";
 
 /// Control plane for fleets of KrakenD API gateways.
 ///
@@ -48,7 +42,7 @@ pub struct Arguments {
     /// File with the settings of the manager to run [default: /etc/krakend/cluster-manager.yml, which may be missing]
     #[arg(long, env = "KRAKEND_CM_SETTINGS", value_name = "FILE")]
     pub settings: Option<PathBuf>,
-    /// Only say what is wrong with the settings, and end with 0 or 78
+    /// Check the settings and exit with 0 or 78
     #[arg(long)]
     pub check_settings: bool,
     #[command(flatten)]
@@ -90,7 +84,7 @@ impl Arguments {
             });
             if let Some(flag) = given.and_then(|it| it.get_long()) {
                 let text = format!(
-                    "`--{flag}` is for starting a manager; `{command}` asks one that runs: leave the flag or the command away"
+                    "`--{flag}` is for starting a manager, and `{command}` talks to a running one: omit the flag or the command"
                 );
                 return Err(definition.error(ErrorKind::ArgumentConflict, text));
             }
@@ -105,7 +99,7 @@ impl Arguments {
 pub enum Command {
     #[command(flatten)]
     Online(krakend_cli::Command),
-    /// The licence: show, install, remove, verify; for who issues them: issue, new-key
+    /// The licence: show, install, remove, verify; for issuers: issue, new-key
     #[command(subcommand)]
     License(License),
     /// Backups: save, inspect, restore
@@ -116,14 +110,14 @@ pub enum Command {
     /// To be run on that manager's machine, while the manager is stopped. `--dry-run` tells what would be kept and what lost: compare
     /// what it says on every machine that is left.
     Recover(offline::Recover),
-    /// Print the completion script of a shell, for instance `completion bash > /etc/bash_completion.d/krakend-cm`
+    /// Print the completion script of a shell, for example `completion bash > /etc/bash_completion.d/krakend-cm`
     Completion {
         /// Shell that the script is for
         shell: clap_complete::Shell,
     },
     /// Write manual pages, one for each command
     Man {
-        /// Directory to write them into; it is made where it is missing
+        /// Directory to write them into; created if missing
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
@@ -133,9 +127,9 @@ pub enum Command {
 pub enum License {
     /// Issue a licence, with the issuer's key file; needs no running manager
     Issue(issue::Issue),
-    /// Make an issuer's key file and print the line that managers verify with; needs no running manager
+    /// Create an issuer's key file and print the line that managers verify with; needs no running manager
     NewKey(issue::NewKey),
-    /// Verify a licence: with --key-file or --secret-file here, or else by asking a manager whether it would take it
+    /// Verify a licence: with --key-file or --secret-file here, or else by asking a manager whether it would accept it
     Verify(issue::Verify),
     #[command(flatten)]
     Installed(license::License),

@@ -17,10 +17,10 @@ use crate::{
 
 /// Said after a restore or a recovery.
 const LEFT_TO_DO: [&str; 4] = [
-    "What is left to do:",
+    "Next steps:",
     "  1. Start this manager, with the same group secret as before.",
     "  2. Move the data directories of all other managers away, keeping the group secret, and start them: they join it empty.",
-    "  3. Nodes find it under an address that they know; otherwise name it in their `seed`.",
+    "  3. Nodes reconnect if they know its address; otherwise add it to their `seed`.",
 ];
 
 /// Which manager's directory is meant.
@@ -55,7 +55,7 @@ impl Place {
 pub struct Recover {
     #[command(flatten)]
     pub place: Place,
-    /// Only say what would happen
+    /// Show what would happen, and change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// The group's id, instead of typing it when asked
@@ -80,7 +80,7 @@ impl Recover {
         let group_id: Uuid = group_id
             .trim()
             .parse()
-            .with_context(|| format!("{group_id:?} is no group id; nothing was changed"))?;
+            .with_context(|| format!("{group_id:?} is not a group id; nothing was changed"))?;
         let (dir, by) = (&settings.data_dir, user::name());
         let founded = krakend_raft::recover(dir, group_id, &by, clock::now_ms()).await?;
         tell("recovered", &founded, &settings, output)
@@ -92,7 +92,7 @@ fn ask() -> anyhow::Result<String> {
     if !input.is_terminal() {
         bail!("nothing was changed: repeat it with --group-id ID, or from a terminal");
     }
-    tell!("\nType the group's id to go on:");
+    tell!("\nType the group's id to continue:");
     let mut line = String::new();
     input.read_line(&mut line)?;
     Ok(line)
@@ -113,7 +113,7 @@ fn plan(survey: &Survey) -> String {
             survey.last_index, survey.last_term
         ),
         format!(
-            "Kept        {} entries of which a quorum is not known here; they count as committed",
+            "Kept        {} entries not known to have reached a quorum; they count as committed",
             survey.uncertain()
         ),
         format!(

@@ -28,7 +28,7 @@ use crate::clock;
 /// Writing a large state takes a manager a while before its first byte.
 const HEAD_WITHIN: Duration = Duration::from_secs(300);
 const PIECE_WITHIN: Duration = Duration::from_secs(60);
-const NOT_KEPT: &str = "what arrived is not kept";
+const NOT_KEPT: &str = "the download was discarded";
 
 #[derive(Subcommand)]
 pub enum Snapshot {
@@ -39,7 +39,7 @@ pub enum Snapshot {
         /// Replace the file when it exists
         #[arg(long)]
         force: bool,
-        /// Take it from a manager that has no leader, as it is there
+        /// Allow a possibly stale backup from a manager without a leader
         #[arg(long)]
         stale: bool,
     },
@@ -48,7 +48,7 @@ pub enum Snapshot {
         /// The backup; `-` reads standard input
         file: PathBuf,
     },
-    /// Make an empty data directory a group of one with a backup's content; needs no running manager
+    /// Restore a backup into an empty data directory, as a group of one; needs no running manager
     Restore {
         /// The backup; `-` reads standard input
         file: PathBuf,
@@ -98,9 +98,9 @@ async fn fetch(client: &ApiClient, stale: bool, to: &mut impl Write) -> anyhow::
     let mut body = answer.into_body();
     while let Some(piece) = tokio::time::timeout(PIECE_WITHIN, body.frame())
         .await
-        .context("the manager sends nothing any more; the backup is not kept")?
+        .context("the download stalled; the backup was discarded")?
     {
-        let piece = piece.context("the connection ended early; the backup is not kept")?;
+        let piece = piece.context("the connection closed early; the backup was discarded")?;
         if let Some(bytes) = piece.data_ref() {
             to.write_all(bytes).context("writing the backup")?;
         }

@@ -23,7 +23,7 @@ pub fn left_out(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Optio
     let known = known.into_iter().find(|member| member.id == leader);
     let name = known.map_or_else(|| leader.to_string(), |member| member.node.name);
     Some(format!(
-        "gossip says that {name} leads the group, but it does not speak to this manager: if this one was removed, stop it and empty its `data_dir`; otherwise let port 7001 through between them"
+        "{name} leads the group according to gossip, but does not contact this manager: if this one was removed, stop it and empty its `data_dir`; otherwise open port 7001 between them"
     ))
 }
 

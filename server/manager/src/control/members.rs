@@ -169,7 +169,7 @@ async fn execute(control: Arc<Control>, step: ManagerStep, members: Vec<MemberSt
             (control.group.finish_joint().await, None)
         }
         ManagerStep::Promote(id) => {
-            tracing::info!("{} has caught up: it gets a vote", name(id));
+            tracing::info!("{} has caught up: promoting it to voter", name(id));
             let told = (id, ManagerChange::Promoted, "caught up and stable".into());
             (control.group.promote(id, deadline).await, Some(told))
         }
@@ -192,7 +192,7 @@ async fn execute(control: Arc<Control>, step: ManagerStep, members: Vec<MemberSt
         (Ok(()), Some((id, change, by))) => tell(&control, changed(id, name(id), change, by)).await,
         (Ok(()), None) => {}
         (Err(ChangeError::NoLeader), _) => {}
-        (Err(error), _) => tracing::warn!("the membership was not changed: {error}"),
+        (Err(error), _) => tracing::warn!("cannot change the membership: {error}"),
     }
 }
 
@@ -209,7 +209,7 @@ pub fn changed(id: Uuid, name: String, change: ManagerChange, by: String) -> Com
 /// Puts a change into the event trail, and into the audit trail.
 async fn tell(control: &Control, command: Command) {
     if let Err(error) = propose(&control.group, command).await {
-        tracing::warn!("the change of the membership is not in the event trail: {error}");
+        tracing::warn!("cannot record the membership change as an event: {error}");
     }
 }
 

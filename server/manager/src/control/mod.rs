@@ -291,7 +291,7 @@ async fn register_until_known(control: Arc<Control>) {
             match write_admin_token(&control, &view.state) {
                 Ok(()) => has_token.store(true, Ordering::Relaxed),
                 Err(error) => {
-                    tracing::error!("the admin token is not on the disk, trying again: {error}");
+                    tracing::error!("cannot write the admin token, retrying: {error}");
                     pause = WRITE_AGAIN;
                 }
             }

@@ -112,6 +112,6 @@ fn remember(control: &Control, file: &Path, remembered: &mut Vec<SocketAddr>) {
         std::fs::write(&part, lines.join("\n")).and_then(|()| std::fs::rename(&part, file));
     match written {
         Ok(()) => *remembered = alive,
-        Err(error) => tracing::warn!("the gossip members are not remembered: {error}"),
+        Err(error) => tracing::warn!("cannot save the gossip members: {error}"),
     }
 }

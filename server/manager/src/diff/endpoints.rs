@@ -159,6 +159,6 @@ fn compare_backends(old: &[Backend<'_>], new: &[Backend<'_>], lines: &mut Vec<St
     if !kept.is_sorted() {
         let order = new.iter().map(|it| it.path.into()).collect();
         let order = short(&serde_json::Value::Array(order));
-        lines.push(format!("backends in another order: {order}"));
+        lines.push(format!("backends reordered: {order}"));
     }
 }

@@ -205,7 +205,7 @@ impl Caller {
             return Err(refused(known));
         }
         let place = api.shared.judging.enter();
-        let _place = place.ok_or_else(|| unjudged("too many others wait for its answer"))?;
+        let _place = place.ok_or_else(|| unjudged("too many requests are waiting"))?;
         let asked = read::linearizable(api, until).await;
         asked.map_err(|failure| unjudged(&failure.0.detail))?;
         Self::known(api, sha256, origin)?.ok_or_else(|| refused(ended()))
@@ -293,7 +293,7 @@ impl Caller {
             StatusCode::FORBIDDEN,
             "outside-scope",
             format!(
-                "the token {} changes what belongs to {} only",
+                "the token {} may only change {}",
                 self.name,
                 names.join(", ")
             ),
@@ -353,7 +353,7 @@ impl Caller {
 fn refused(ended: Ended) -> Failure {
     let help = match ended {
         Ended::Unknown => "the first token is in <data_dir>/admin-token of every manager",
-        _ => "whoever has an admin token makes another with `krakend-cluster-manager token create`",
+        _ => "an admin can create another with `krakend-cluster-manager token create`",
     };
     let detail = format!("{ended}; {help}");
     Failure::new(StatusCode::UNAUTHORIZED, "bad-token", detail)
@@ -364,7 +364,7 @@ pub fn signed_out() -> Failure {
     Failure::new(
         StatusCode::UNAUTHORIZED,
         "unauthenticated",
-        "this session was ended: sign in again",
+        "this session has ended: sign in again",
     )
 }
 
@@ -374,7 +374,7 @@ pub fn unjudged(why: &str) -> Failure {
         StatusCode::SERVICE_UNAVAILABLE,
         "no-leader",
         format!(
-            "this manager does not know the token, and cannot ask the group whether it was made a moment ago: {why}"
+            "this manager does not know the token, and cannot ask the group whether it was just created: {why}"
         ),
     )
 }

@@ -1,7 +1,7 @@
 //! What is wrong with managers, as they say it themselves, and with nodes.
 
 use krakend_api as api;
-use krakend_domain::{ClusterState, NodeState};
+use krakend_domain::{ClusterState, NodeState, plural};
 use krakend_raft::AlarmKind;
 use uuid::Uuid;
 
@@ -73,7 +73,7 @@ fn no_majority_has_room(voters: usize, mut low: Vec<(u64, &str)>) -> Option<api:
     }
     let names: Vec<_> = low.iter().map(|(_, name)| *name).collect();
     let message = format!(
-        "the group takes no ordinary writes: the disks of {} are nearly full, and the others are no majority; make room on them",
+        "the group refuses ordinary writes: the disks of {} are nearly full, and the others are not a majority; free some space",
         names.join(", ")
     );
     low.sort_unstable();
@@ -98,8 +98,8 @@ pub fn of_gossip(state: &ClusterState) -> Option<api::Alarm> {
     Some(api::Alarm {
         kind: "gossip-blocked".into(),
         message: format!(
-            "gossip does not reach {} node(s) that have a session ({}{more}): let UDP through on port 7000 between managers and nodes, both ways",
-            noted.len(),
+            "gossip does not reach {} with a working session ({}{more}): open UDP port 7000 between managers and nodes, in both directions",
+            plural(noted.len(), "node"),
             names.join(", ")
         ),
         since: clock::rfc3339(since_ms),
@@ -127,8 +127,8 @@ pub fn of_drift(state: &ClusterState) -> Option<api::Alarm> {
     Some(api::Alarm {
         kind: "drift".into(),
         message: format!(
-            "the gateway's file on {} node(s) is not what the node wrote ({}{more}): `nodes show NODE` names the file; `nodes restart NODE` writes it anew",
-            drifted.len(),
+            "the gateway's file was changed on {} ({}{more}): `nodes show NODE` names the file; `nodes restart NODE` restores it",
+            plural(drifted.len(), "node"),
             names.join(", ")
         ),
         since: clock::rfc3339(since_ms),

@@ -72,7 +72,7 @@ impl Filter {
             Some(text) => parse_rfc3339(text).map(Some).ok_or_else(|| {
                 Failure::bad_request(
                     "bad-time",
-                    format!("{name} is {text:?}: a time like 2026-11-21T10:00:00Z is expected"),
+                    format!("{name} is {text:?}: expected a time like 2026-11-21T10:00:00Z"),
                 )
             }),
         };

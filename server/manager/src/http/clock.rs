@@ -142,7 +142,7 @@ async fn set(
         _ => Err(Failure::new(
             StatusCode::CONFLICT,
             "clock-not-held",
-            "no jump of the clock is held, so there is nothing to confirm; `clock reset` sets the time to the leader's clock",
+            "there is no clock jump to confirm; `clock reset` sets the time to the leader's clock",
         )),
     }
 }
@@ -175,7 +175,7 @@ pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
             "clock-off",
             time_ms,
             format!(
-                "the clock of {} is {} {way} the others': as leader it would write nothing; correct it (NTP)",
+                "the clock of {} is {} {way} the others': it cannot write as leader; check NTP",
                 name(state, *id),
                 span(ahead_ms.unsigned_abs())
             ),
@@ -188,7 +188,7 @@ pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
             "clock-behind",
             time_ms,
             format!(
-                "the clock of {me} is {} behind the group's time: while it leads nothing runs out; correct it (NTP), or `clock reset` if the group's time is wrong",
+                "the clock of {me} is {} behind the group's time: nothing expires while it leads; check NTP, or run `clock reset` if the group's time is wrong",
                 span(behind_ms)
             ),
         ));

@@ -301,7 +301,7 @@ pub(super) fn published(
         return Err(Failure::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",
-            "a publication was answered with something else",
+            "unexpected result of a publication",
         ));
     };
     let body = api::Published {
@@ -375,7 +375,7 @@ pub(super) fn within_limit(api: &Api, body: &[u8]) -> Result<(), Failure> {
         StatusCode::PAYLOAD_TOO_LARGE,
         "document-too-large",
         format!(
-            "the document has {} bytes; at most {limit} are taken (`max_document_bytes`)",
+            "the document has {} bytes; the limit is {limit} (`max_document_bytes`)",
             body.len()
         ),
     ))

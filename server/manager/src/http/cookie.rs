@@ -137,7 +137,7 @@ async fn over(api: &Api, session: &Shown, origin: Origin, headers: &HeaderMap) {
     let noted = tokio::time::timeout(TOLD_WITHIN, write::note(api, &caller, headers, what));
     if !matches!(noted.await, Ok(Ok(()))) {
         tracing::warn!(
-            "the group could not write that a session of {} was ended, so other managers take its cookie until it runs out",
+            "cannot record the sign-out of {}, so other managers accept its cookie until it expires",
             caller.name
         );
     }

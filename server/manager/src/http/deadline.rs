@@ -82,7 +82,7 @@ fn timeout(headers: &HeaderMap) -> Result<Duration, Failure> {
         _ => Err(Failure::bad_request(
             "bad-timeout",
             format!(
-                "X-Request-Timeout-Ms is {value:?}: a whole number from {MIN_MS} to {MAX_MS} is expected"
+                "X-Request-Timeout-Ms is {value:?}: expected an integer from {MIN_MS} to {MAX_MS}"
             ),
         )),
     }

@@ -63,7 +63,7 @@ pub async fn prometheus(
         Some(other) => {
             return Err(Failure::bad_request(
                 "bad-role",
-                format!("`role` is {other:?}: take manager or node"),
+                format!("`role` is {other:?}: use manager or node"),
             ));
         }
     };

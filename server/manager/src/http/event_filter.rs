@@ -36,7 +36,7 @@ fn kind(name: &str) -> Result<EventKind, Failure> {
         Ok(EventKind::Other) if name != "other" => Err(Failure::bad_request(
             "bad-query",
             format!(
-                "kind is {name:?}: names like node_down are expected, with commas between them; /v1/openapi.json lists them as EventKind"
+                "kind is {name:?}: expected comma-separated names like node_down; /v1/openapi.json lists them as EventKind"
             ),
         )),
         Ok(kind) => Ok(kind),

@@ -106,7 +106,7 @@ pub async fn events(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-streams",
             format!(
-                "{} streams are open on this manager already: ask another one, or later",
+                "this manager already has {} open streams: try another one, or retry later",
                 api.shared.streams.limit()
             ),
         )
@@ -137,7 +137,7 @@ fn known(state: &ClusterState, fleet: Option<&FleetName>) -> Result<(), Failure>
         true => Ok(()),
         false => Err(Failure::bad_request(
             "no-such-fleet",
-            format!("there is no fleet {fleet}, and no event of one"),
+            format!("there is no fleet {fleet}, and no event mentions it"),
         )),
     }
 }
@@ -150,7 +150,7 @@ fn before(query: &EventsQuery) -> Result<(u64, u32), Failure> {
     position(cursor).ok_or_else(|| {
         Failure::bad_request(
             "bad-cursor",
-            format!("cursor is {cursor:?}: INDEX.POSITION of an event is expected"),
+            format!("cursor is {cursor:?}: expected an event's INDEX.POSITION"),
         )
     })
 }
@@ -190,7 +190,7 @@ async fn begin(
         position(id).ok_or_else(|| {
             Failure::bad_request(
                 "bad-event-id",
-                format!("Last-Event-ID is {id:?}: INDEX.POSITION of an event is expected"),
+                format!("Last-Event-ID is {id:?}: expected an event's INDEX.POSITION"),
             )
         })
     });

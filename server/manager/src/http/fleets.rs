@@ -129,7 +129,7 @@ pub async fn create(
         Some(other) => {
             return Err(Failure::bad_request(
                 "bad-query",
-                format!("`gateway` is {other:?}: take krakend or embedded"),
+                format!("`gateway` is {other:?}: use krakend or embedded"),
             ));
         }
     };

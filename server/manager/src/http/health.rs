@@ -128,7 +128,7 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
         Symptom::Restarts { id, restarts } => (
             "gateway-restarting",
             format!(
-                "{}: its gateway restarted {restarts} times within ten minutes, and nobody ordered it; `nodes log` shows its last words",
+                "{}: its gateway restarted {restarts} times in ten minutes without being asked to; `nodes log` shows why",
                 name(state, *id)
             ),
         ),
@@ -138,7 +138,7 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
             (
                 "statistics-silent",
                 format!(
-                    "{}{more}: no statistics though active, in fleet {fleet}; what they serve is in no figure, and their logs say why",
+                    "{}{more}: active in fleet {fleet}, but sending no statistics, so this traffic is not counted; `nodes log` shows why",
                     named.join(", ")
                 ),
             )
@@ -186,7 +186,7 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
         Symptom::Fallen { before, at_present } => (
             "traffic-fallen",
             format!(
-                "fleet {fleet}: {} requests a minute come in, of {} before",
+                "fleet {fleet}: traffic fell to {} requests a minute, from {}",
                 grouped(*at_present),
                 grouped(*before)
             ),
@@ -212,7 +212,7 @@ fn since_version(fleet: &FleetName, version: u64, back: Option<&u64>) -> String 
         false => format!(" --fleet {fleet}"),
     };
     back.map_or(began.clone(), |back| {
-        format!("{began}, and `krakend-cluster-manager config rollback {back}{named}` goes back")
+        format!("{began}; undo it with `krakend-cluster-manager config rollback {back}{named}`")
     })
 }
 
@@ -319,7 +319,7 @@ mod tests {
         );
         let (_, message) = said("edge", Some(8), gone());
         assert!(
-            message.ends_with("config rollback 7 --fleet edge` goes back"),
+            message.ends_with("config rollback 7 --fleet edge`"),
             "{message}"
         );
     }

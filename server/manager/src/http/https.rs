@@ -139,7 +139,7 @@ fn now_ms(api: &Api) -> u64 {
 fn configure(material: &Material) -> anyhow::Result<ServerConfig> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(material.chain_pem.as_bytes())
         .collect::<Result<_, _>>()
-        .context("https_certificate_file is no PEM certificate")?;
+        .context("https_certificate_file is not a PEM certificate")?;
     anyhow::ensure!(
         !chain.is_empty(),
         "https_certificate_file has no certificate"
@@ -149,7 +149,7 @@ fn configure(material: &Material) -> anyhow::Result<ServerConfig> {
     let mut config = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(chain, key)
-        .context("https_certificate_file and https_key_file do not belong together")?;
+        .context("https_certificate_file and https_key_file do not match")?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }
@@ -181,12 +181,12 @@ async fn keep(api: Arc<Api>, certificates: Arc<Certificates>, mut shown: Materia
                 certificates.set(config);
                 (shown, authority, made_ms) = (material, in_use, now_ms(&api));
                 complaint.clear();
-                tracing::info!("HTTPS goes on with another certificate");
+                tracing::info!("reloaded the HTTPS certificate");
             }
             Err(error) => {
                 let text = format!("{error:#}");
                 if text != complaint {
-                    tracing::error!("HTTPS goes on with the certificate that it has: {text}");
+                    tracing::error!("keeping the current HTTPS certificate: {text}");
                     complaint = text;
                 }
             }

@@ -81,7 +81,7 @@ pub async fn create(
     if !(1..=100_000).contains(&asked.max_uses) {
         return Err(Failure::bad_request(
             "bad-max-uses",
-            "max_uses is 1 to 100000",
+            "max_uses must be 1 to 100000",
         ));
     }
     let wanted = Wanted {

@@ -80,7 +80,7 @@ fn unknown() -> Failure {
     Failure::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "no-leader",
-        "steps below 60s of a node, an endpoint or a backend are known to the leader alone, and none answers: ask again in some seconds, or with `step=60s`",
+        "only the leader has steps below 60s for a node, endpoint or backend, and no leader answers: retry in a few seconds, or use `step=60s`",
     )
 }
 

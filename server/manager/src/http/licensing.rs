@@ -160,7 +160,7 @@ fn installed(written: &write::Written) -> Result<Response, Failure> {
         return Err(Failure::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",
-            "an installation was answered with something else",
+            "unexpected result of a licence installation",
         ));
     };
     let body = present::license_of(Some(claims), *seats_used, *at_ms);

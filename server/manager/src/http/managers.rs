@@ -46,7 +46,7 @@ struct Transfer {
     to: Option<String>,
 }
 
-/// Invite a new manager: a join token for the group secret, good once
+/// Invite a new manager: a single-use join token for the group secret
 #[utoipa::path(
     post,
     path = "/v1/managers",
@@ -291,7 +291,7 @@ fn successor(members: Vec<MemberStatus>, leader: Option<Uuid>) -> Result<MemberS
             Failure::new(
                 StatusCode::CONFLICT,
                 "no-successor",
-                "there is no other voter that answers and could lead: add a manager, or bring one back",
+                "no other voter is reachable to take the lead: add a manager, or bring one back",
             )
         })
 }
@@ -316,7 +316,7 @@ async fn record(
         Ok::<_, Failure>(
             told.inspect_err(|failure| {
                 tracing::warn!(
-                    "the change of the membership is not in the event trail: {}",
+                    "cannot record the membership change as an event: {}",
                     failure.0.detail
                 );
             })
@@ -325,7 +325,7 @@ async fn record(
     });
     // The entry is written also when the caller no longer waits for it.
     let Ok(done) = tokio::time::timeout_at(until.into(), done).await else {
-        let reason = "your time-out came first".into();
+        let reason = "the request timed out".into();
         return Err(ChangeError::Indeterminate(reason).into());
     };
     done.map_err(|error| {
@@ -387,7 +387,7 @@ fn led_at(api: &Api, index: u64) -> Result<api::LeadershipTransfer, Failure> {
         Failure::new(
             StatusCode::GONE,
             "events-gone",
-            format!("this was done at index {index}; to whom the lead went is no longer kept"),
+            format!("this was done at index {index}; the new leader's name is no longer kept"),
         )
     })
 }

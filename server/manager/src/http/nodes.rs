@@ -219,7 +219,7 @@ pub(super) fn parse_id(text: &str) -> Result<NodeId, Failure> {
     Uuid::parse_str(bare).map(NodeId).map_err(|_| {
         Failure::bad_request(
             "bad-id",
-            format!("{text:?} is no node id: a UUID is expected"),
+            format!("{text:?} is not a node id: expected a UUID"),
         )
     })
 }

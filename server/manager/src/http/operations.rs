@@ -92,7 +92,7 @@ pub async fn drain(
     set_draining(state, caller, path, headers, true).await
 }
 
-/// Let a drained node take traffic again
+/// Put a drained node back into traffic
 #[utoipa::path(
     post,
     path = "/v1/nodes/{id}/undrain",
@@ -347,7 +347,7 @@ async fn note_level(api: &Api, caller: &Caller, headers: &HeaderMap, (of, level)
     if let Err(failure) = write::note(api, caller, headers, what).await {
         let reason = &failure.0.detail;
         tracing::warn!(
-            "the log level of {of} is {level}, and the audit trail does not say so: {reason}"
+            "set the log level of {of} to {level}, but cannot record it in the audit trail: {reason}"
         );
     }
 }

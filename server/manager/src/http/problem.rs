@@ -70,18 +70,18 @@ fn plain(text: &str) -> String {
     let unread = text.split_once("with value `");
     if let Some((value, why)) = unread.and_then(|(_, rest)| rest.split_once('`')) {
         let expected = match why.contains("UUID") {
-            true => "id: a UUID is expected",
+            true => "id: expected a UUID",
             false => "whole number",
         };
-        return format!("\"{value}\" in the path is no {expected}");
+        return format!("\"{value}\" in the path is not a valid {expected}");
     }
     if text.contains("within the designated timeout") {
-        return "the rest of the body did not come: send the request again".to_owned();
+        return "timed out waiting for the request body: send the request again".to_owned();
     }
     match text.strip_prefix("Failed to deserialize query string: ") {
         Some(reason) => {
             let reason = reason.replace("invalid digit found in string", "no whole number");
-            format!("the query is wrong: {reason}")
+            format!("invalid query: {reason}")
         }
         None => text.to_owned(),
     }
@@ -238,7 +238,7 @@ pub async fn method_not_allowed() -> Failure {
     Failure::new(
         StatusCode::METHOD_NOT_ALLOWED,
         "method-not-allowed",
-        "this path does not take that method: /v1/openapi.json lists which does",
+        "this path does not support that method: see /v1/openapi.json",
     )
 }
 
@@ -255,7 +255,7 @@ mod tests {
             ),
             (
                 "Invalid URL: Cannot parse `id` with value `ci`: UUID parsing failed: invalid character",
-                "\"ci\" in the path is no id: a UUID is expected",
+                "\"ci\" in the path is not a valid id: expected a UUID",
             ),
             (
                 "Failed to deserialize query string: limit: invalid digit found in string",
@@ -263,7 +263,7 @@ mod tests {
             ),
             (
                 "Failed to buffer the request body: data was not received within the designated timeout",
-                "the rest of the body did not come: send the request again",
+                "timed out waiting for the request body: send the request again",
             ),
             ("something else", "something else"),
         ] {

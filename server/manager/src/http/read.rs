@@ -66,7 +66,7 @@ impl Read {
             Some(other) => {
                 return Err(Failure::bad_request(
                     "bad-consistency",
-                    format!("consistency is {other:?}: `linearizable` or `stale` is expected"),
+                    format!("consistency is {other:?}: expected `linearizable` or `stale`"),
                 ));
             }
         };
@@ -76,7 +76,7 @@ impl Read {
                 Failure::bad_request(
                     "bad-index",
                     format!(
-                        "index is {text:?}: the X-Cluster-Index of an earlier answer is expected"
+                        "index is {text:?}: expected the X-Cluster-Index of an earlier response"
                     ),
                 )
             })
@@ -115,7 +115,7 @@ pub fn parse_wait(text: &str) -> Result<Duration, Failure> {
     parsed.filter(|wait| *wait <= MAX_WAIT).ok_or_else(|| {
         Failure::bad_request(
             "bad-wait",
-            format!("wait is {text:?}: for instance 500ms, 30s or 5m is expected, at most 10m"),
+            format!("wait is {text:?}: expected a duration such as 500ms, 30s or 5m, at most 10m"),
         )
     })
 }
@@ -140,7 +140,7 @@ pub async fn view(api: &Api, read: &Read, topics: &[Topic]) -> Result<StateView,
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-waiting",
             format!(
-                "{} reads wait on this manager already: ask another one, or later",
+                "this manager already has {} blocking reads: try another one, or retry later",
                 api.shared.waiting.limit()
             ),
         )
@@ -232,7 +232,7 @@ fn behind(after: u64, index: u64) -> Failure {
         StatusCode::SERVICE_UNAVAILABLE,
         "behind",
         format!(
-            "this manager is at index {index}, you have seen {after}: ask another manager, or later"
+            "this manager is at index {index}, you have seen {after}: try another manager, or retry later"
         ),
     )
 }

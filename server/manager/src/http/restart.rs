@@ -126,7 +126,9 @@ async fn tell(
     let written = write::propose(api, caller, headers, &request(&id), command).await;
     if let Err(failure) = written {
         let reason = &failure.0.detail;
-        tracing::warn!("{by} restarted the gateway of {id}, and no event says so: {reason}");
+        tracing::warn!(
+            "{by} restarted the gateway of {id}, but the event was not recorded: {reason}"
+        );
     }
 }
 
@@ -148,12 +150,12 @@ fn restarted_at(api: &Api, node_id: NodeId, index: u64) -> Result<api::NodeResta
             took_ms: None,
         }),
         Some(Err(message)) => Err(not_restarted(format!(
-            "the first request with this Idempotency-Key was in vain, so take another one to try again: {message}"
+            "the first request with this Idempotency-Key failed, so retry with a new key: {message}"
         ))),
         None => Err(Failure::new(
             StatusCode::GONE,
             "events-gone",
-            format!("this was done at index {index}; what came of it is no longer kept"),
+            format!("this was done at index {index}; its result is no longer kept"),
         )),
     }
 }

@@ -91,7 +91,7 @@ pub async fn show(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-waiting",
             format!(
-                "{} reads wait on this manager already: ask another one, or later",
+                "this manager already has {} blocking reads: try another one, or retry later",
                 api.shared.waiting.limit()
             ),
         )

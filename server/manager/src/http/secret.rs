@@ -12,7 +12,7 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{
     CertificateLife, ClusterState, Command, Dependents, Digest, NodeRecord, NodeState,
-    SecretHolder, SecretId, SecretStep, Topic, next_secret_step,
+    SecretHolder, SecretId, SecretStep, Topic, next_secret_step, plural,
 };
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -98,7 +98,7 @@ fn no_answer(api: &Api, managers: &[SecretHolder]) -> Option<String> {
         return None;
     }
     Some(format!(
-        "{} does not know what the others hold, and no leader answers it: ask again when there is one",
+        "{} cannot see the other managers' secrets without a leader: retry when there is one",
         api.settings.name
     ))
 }
@@ -195,15 +195,17 @@ fn text(step: &SecretStep) -> String {
             "put the secret {id} into the secret file of {}, as the first line; it is noticed within seconds",
             to.join(", ")
         ),
-        SecretStep::Rotate { id } => format!(
-            "every voter holds {id}: `krakend-cluster-manager secret rotate` begins to use it"
-        ),
+        SecretStep::Rotate { id } => {
+            format!("every voter holds {id}: run `krakend-cluster-manager secret rotate` to use it")
+        }
         SecretStep::Wait { id, by } => format!(
-            "the old secret {id} is still needed by {} node(s) without a certificate of the new one, {} join token(s) that can be used, and {} gossip key(s), see `keyring list`: wait, or give them up",
-            by.nodes, by.join_tokens, by.gossip_keys
+            "the old secret {id} is still needed by {} without a new certificate, {} and {} (see `keyring list`): wait, or remove them",
+            plural(by.nodes, "node"),
+            plural(by.join_tokens, "usable join token"),
+            plural(by.gossip_keys, "gossip key")
         ),
         SecretStep::Remove { id, from } => format!(
-            "nobody needs the old secret {id}: take it out of the secret file of {}",
+            "nobody needs the old secret {id}: remove it from the secret file of {}",
             from.join(", ")
         ),
     }
@@ -277,8 +279,8 @@ pub fn alarm(api: &Api, state: &ClusterState) -> Option<api::Alarm> {
     Some(api::Alarm {
         kind: "certificate-expiring".into(),
         message: format!(
-            "the certificates of {} node(s) end soon or have ended, for instance of {}: they renew them in a session with the leader, so look why there is none",
-            late.len(),
+            "certificates are expiring or have expired on {}, such as {}: renewal needs a session with the leader, so check the connection",
+            plural(late.len(), "node"),
             first.name
         ),
         since: rfc3339(now_ms),

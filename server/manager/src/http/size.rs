@@ -40,7 +40,7 @@ async fn bounded(request: Request, next: Next, max: usize) -> Response {
 
 fn too_long(has: &str, max: usize) -> Response {
     let detail = format!(
-        "the body has {has}: at most {} MiB ({max} bytes) are taken here",
+        "the body has {has}: at most {} MiB ({max} bytes) are allowed",
         max / MIB
     );
     Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).into_response()

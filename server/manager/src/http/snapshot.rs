@@ -68,7 +68,7 @@ pub async fn save(
         Failure::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "busy",
-            "other backups are being read from this manager: try again when they are done, or ask another manager",
+            "this manager is already sending other backups: retry later, or ask another manager",
         )
     })?;
     view(&api, &read, &[]).await?;
@@ -94,7 +94,7 @@ pub async fn save(
     let spooled = spooled.map_err(|error| failed(&error.to_string()))?;
     let spooled = spooled.map_err(|error| failed(&error.to_string()))?;
     tracing::info!(
-        "{} reads a backup of {} bytes, index {}",
+        "{} is downloading a backup of {} bytes, index {}",
         caller.name,
         spooled.written.bytes,
         spooled.meta.index

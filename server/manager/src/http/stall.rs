@@ -290,7 +290,7 @@ impl<T> Stall<T> {
         self.dropped.fetch_add(1, Ordering::Relaxed);
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("the reader took nothing for {limit:?}"),
+            format!("the client read nothing for {limit:?}"),
         )))
     }
 }

@@ -321,9 +321,9 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     })
     .await;
     for (id, why) in [
-        (old, "this token ran out at 2"),
+        (old, "this token expired at 2"),
         (gone, "this token was revoked at 2"),
-        (stranger, "the group knows no such token"),
+        (stranger, "unknown token"),
     ] {
         let refused = manager.sign_in(&text(id)).await;
         assert_eq!(refused.status(), StatusCode::UNAUTHORIZED, "{why}");

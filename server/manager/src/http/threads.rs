@@ -31,7 +31,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| {
-        let said = format!("the request was not worked out: {error}");
+        let said = format!("the request failed: {error}");
         Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "unexpected", said)
     })
 }

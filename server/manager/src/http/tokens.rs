@@ -174,7 +174,7 @@ pub async fn create(
     if !(1..=100).contains(&asked.name.chars().count()) {
         return Err(Failure::bad_request(
             "bad-name",
-            "a name has 1 to 100 characters",
+            "a name must have 1 to 100 characters",
         ));
     }
     let scope = scope(&asked)?;
@@ -231,7 +231,7 @@ pub fn text_gone(id: Uuid) -> Failure {
         StatusCode::CONFLICT,
         "token-text-gone",
         format!(
-            "this request has made token {id} before, but its text cannot be given again: the token was revoked, or the group secret that the text derives from was removed; revoke the token and ask with another Idempotency-Key"
+            "this request already created token {id}, which cannot be shown again: it was revoked, or its group secret was removed; revoke it and retry with a new Idempotency-Key"
         ),
     )
 }
@@ -243,7 +243,7 @@ pub fn created(written: &Written) -> Result<(Uuid, Option<u64>), Failure> {
         _ => Err(Failure::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",
-            "the creation of a token was answered with something else",
+            "unexpected result of creating a token",
         )),
     }
 }
@@ -302,7 +302,7 @@ pub fn expiry(api: &Api, ttl_s: u64) -> Result<u64, Failure> {
     if !(1..=MAX_TTL_S).contains(&ttl_s) {
         return Err(Failure::bad_request(
             "bad-ttl",
-            format!("ttl_s is 1 to {MAX_TTL_S} seconds"),
+            format!("ttl_s must be 1 to {MAX_TTL_S} seconds"),
         ));
     }
     Ok(clock::decide_ms(&api.group.stale().state) + ttl_s * 1000)

@@ -106,7 +106,7 @@ pub async fn submit(
             StatusCode::SERVICE_UNAVAILABLE,
             "overloaded",
             format!(
-                "{} writes wait on this manager already, so nothing was written: try another manager, or later",
+                "this manager already has {} pending writes, so nothing was written: try another manager, or retry later",
                 api.shared.writes.limit()
             ),
         )
@@ -251,7 +251,7 @@ pub fn key(caller: &Caller, headers: &HeaderMap) -> Result<Option<String>, Failu
         return Err(Failure::bad_request(
             "bad-idempotency-key",
             format!(
-                "Idempotency-Key must be 1 to {MAX_KEY} printable ASCII characters, best a UUID"
+                "Idempotency-Key must be 1 to {MAX_KEY} printable ASCII characters, ideally a UUID"
             ),
         ));
     }

@@ -54,7 +54,7 @@ pub async fn run(
             Err(error) => {
                 // Once for each outage; the metric tells the rest.
                 if !failing {
-                    tracing::warn!("statistics do not reach InfluxDB, trying again: {error:#}");
+                    tracing::warn!("cannot send statistics to InfluxDB, retrying: {error:#}");
                 }
                 failing = true;
                 let later = error.downcast_ref::<Later>();
@@ -123,7 +123,7 @@ async fn step(group: &GroupHandle, sender: &mut Sender) -> Result<bool> {
     };
     propose(group, command)
         .await
-        .context("writing down how far statistics are passed on")?;
+        .context("recording the export's progress")?;
     Ok(true)
 }
 

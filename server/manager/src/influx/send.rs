@@ -18,7 +18,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// It said when to come again.
 #[derive(Debug, thiserror::Error)]
-#[error("it answered {status} and wants nothing for {} s: {said}", after.as_secs())]
+#[error("it answered {status} and asked to wait {} s: {said}", after.as_secs())]
 pub struct Later {
     pub after: Duration,
     status: StatusCode,
@@ -53,13 +53,13 @@ impl Sender {
                 continue;
             }
             if piece.lines().count() == 1 {
-                tracing::warn!("InfluxDB does not take even one point at a time: {piece}");
+                tracing::warn!("InfluxDB rejects even a single point: {piece}");
                 lines = &lines[piece.len()..];
                 continue;
             }
             self.most_bytes = piece.len() / 2;
             tracing::info!(
-                "InfluxDB takes no request of {} bytes: from now on they have at most {}",
+                "InfluxDB rejected a request of {} bytes: limiting requests to {}",
                 piece.len(),
                 self.most_bytes
             );
@@ -89,7 +89,7 @@ impl Sender {
         let said: String = String::from_utf8_lossy(&body).chars().take(300).collect();
         if took_a_part(status, &said) {
             tracing::warn!(
-                "InfluxDB kept a part of the statistics and dropped the rest for good ({status}): {said}"
+                "InfluxDB stored some of the statistics and dropped the rest ({status}): {said}"
             );
             return Ok(true);
         }

@@ -3,21 +3,19 @@ use uuid::Uuid;
 /// A licence that is refused. Each says what is wrong and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LicenseError {
-    #[error(
-        "the licence is no compact JWS (three parts of base64url, joined by dots) or was cut short: install the text exactly as it was issued"
-    )]
+    #[error("invalid licence: paste the complete text, exactly as it was issued")]
     Malformed,
-    #[error("the licence's claims cannot be used: {0}: ask its issuer for another")]
+    #[error("invalid licence claims: {0}: ask the issuer for a new licence")]
     Claims(String),
     #[error(
         "the licence is signed with {found}, and this group verifies {expected}: ask its issuer, or set `license_key_file` to the issuer's key"
     )]
     Algorithm { found: String, expected: String },
     #[error(
-        "the licence's signature does not verify: it was changed or cut short, or issued with another key; install the text exactly as it was issued, or set `license_key_file` to the issuer's key. One that was issued with a group secret that is gone has to be issued anew"
+        "the licence's signature does not verify: it was changed or cut short, or issued with another key; install the text exactly as it was issued, or set `license_key_file` to the issuer's key. A licence signed with a removed group secret must be reissued"
     )]
     Signature,
-    #[error("the licence is valid from {0} on: install it then")]
+    #[error("the licence is not valid until {0}: install it then")]
     NotYetValid(String),
     #[error("the licence expired on {0}: ask its issuer for a newer one")]
     Expired(String),

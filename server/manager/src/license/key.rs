@@ -97,14 +97,14 @@ impl LicenseKey {
             "ed25519" => {
                 let bytes: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| FORMS)?;
                 let key = VerifyingKey::from_bytes(bytes);
-                let key = key.map_err(|_| "this is no Ed25519 public key".to_owned())?;
+                let key = key.map_err(|_| "this is not an Ed25519 public key".to_owned())?;
                 match key.is_weak() {
-                    true => Err("this Ed25519 public key verifies everything".into()),
+                    true => Err("this Ed25519 public key is weak: it accepts any signature".into()),
                     false => Ok(Self::EdDsa(key)),
                 }
             }
             "ed25519-private" => Err(
-                "this is the issuer's private key, which belongs on no manager: give managers the line that begins with `ed25519:`".into(),
+                "this is the issuer's private key, which must stay off the managers: give managers the line that begins with `ed25519:`".into(),
             ),
             _ => Err(FORMS.into()),
         }

@@ -255,7 +255,7 @@ impl WireClaims {
         if let Some(text) = texts.clone().find(bad) {
             let text: String = text.chars().filter(|c| !c.is_control()).take(40).collect();
             return Err(format!(
-                "{text:?} is no text of 1 to {MAX_TEXT_CHARS} characters"
+                "{text:?} must have 1 to {MAX_TEXT_CHARS} characters"
             ));
         }
         if self.features.len() > MAX_FEATURES {

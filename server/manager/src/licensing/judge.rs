@@ -106,7 +106,7 @@ fn decide(votes: &[Vote], leader: Option<ManagerId>) -> Result<Judged, Refusal> 
         (Ordering::Less, _, Some(refused)) => Err(Refusal {
             kind: refused.kind.clone(),
             text: format!(
-                "{} ({} would take it, with another licence key than the other managers)",
+                "{} ({} would accept it, using a different licence key from the other managers)",
                 refused.text,
                 names(votes, true)
             ),
@@ -212,7 +212,11 @@ mod tests {
     #[test]
     fn who_differs_from_the_others_is_named() {
         let text = |of: &str| decide(&votes(of), None).expect_err("refused").text;
-        assert!(text("nyn").contains("(m2 would take it"), "{}", text("nyn"));
+        assert!(
+            text("nyn").contains("(m2 would accept it"),
+            "{}",
+            text("nyn")
+        );
         let disputed = text("yn");
         assert!(
             disputed.starts_with("m1 can verify this licence and m2 cannot"),

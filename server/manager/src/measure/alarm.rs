@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use krakend_domain::plural;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -52,7 +53,7 @@ pub fn own(measure: &Measure) -> Vec<OwnAlarm> {
     let now_ms = measure.group.look(clock::decide_ms);
     let end_ms = measure.trust.not_after_ms();
     if measure.trust.life.is_late(end_ms, now_ms) {
-        let text = format!("its certificate ends at {}", rfc3339(end_ms));
+        let text = format!("its certificate expires at {}", rfc3339(end_ms));
         alarms.push(alarm("certificate-expiring", now_ms, text));
     }
     if let Some(text) = without_seat(measure) {
@@ -68,8 +69,8 @@ fn without_seat(measure: &Measure) -> Option<String> {
     let more = if waiting.len() > 5 { " and others" } else { "" };
     (!waiting.is_empty()).then(|| {
         format!(
-            "{} node(s) wait for a seat ({}{more}): upgrade the licence, or take out nodes that are gone with `nodes remove`",
-            waiting.len(),
+            "no seat for {} ({}{more}): upgrade the licence, or free seats with `nodes remove`",
+            plural(waiting.len(), "node"),
             names.join(", ")
         )
     })

@@ -44,7 +44,7 @@ pub async fn answer_relayed(port: &NodePort, relayed: &Relayed) -> RelayedAnswer
     let question = Question::decode(relayed.question.as_slice()).map_err(unreadable)?;
     let question = question
         .question
-        .ok_or_else(|| unreadable("it is of a newer version"))?;
+        .ok_or_else(|| unreadable("it comes from a newer version"))?;
     let within = Duration::from_millis(relayed.within_ms.min(120_000));
     let answer = ask_here(port, NodeId(relayed.subject), question, within).await?;
     Ok(answer.encode_to_vec())

@@ -104,7 +104,7 @@ pub async fn heard(port: &NodePort, fleet: &FleetName, body: &[u8]) -> Result<He
     let body = zstd::bulk::compress(body, 1).map_err(|error| unheard(&error.to_string()))?;
     if body.len() > MAX_RELAYED_BYTES {
         return Err(unheard(
-            "the document is too long to be handed to the leader",
+            "the document is too large to forward to the leader",
         ));
     }
     let relayed = Relayed {
@@ -115,7 +115,7 @@ pub async fn heard(port: &NodePort, fleet: &FleetName, body: &[u8]) -> Result<He
     let within = WITHIN + relay::ON_THE_WAY;
     let answer = relay::ask_leader(&port.group, relay::CANDIDATE, relayed, within).await;
     let told = answer.and_then(|answer| postcard::from_bytes::<Told>(&answer).ok());
-    let told = told.unwrap_or_else(|| Err(unheard("no leader answered that knows how")));
+    let told = told.unwrap_or_else(|| Err(unheard("the leader is unreachable or too old")));
     told.map(|(by, refusal)| Heard { by, refusal })
 }
 

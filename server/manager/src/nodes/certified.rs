@@ -66,7 +66,7 @@ pub fn certified<T>(port: &NodePort, request: &Request<T>) -> Result<Certified, 
         let end = clock::rfc3339(certified.certificate.not_after_ms);
         return Err(refused(
             "certificate-expired",
-            format!("this node's certificate ended at {end}: it fetches a new one"),
+            format!("this node's certificate expired at {end}: renewing it"),
         ));
     }
     Ok(certified)
@@ -99,7 +99,7 @@ fn judge(port: &NodePort, chain: &[CertificateDer<'_>]) -> Result<Certified, Unf
             return Err(refused(
                 "certificate-unknown",
                 format!(
-                    "this node's certificate is not one of this group any more ({reason}): the group secret was rotated and the old one removed while the node was away, or it is another group's. Put a new join token (`krakend-cluster-manager token create-join`) into the node's join token file: it enrols again by itself and keeps its id"
+                    "this node's certificate is not trusted by this group ({reason}): the group secret was rotated and the old one removed while the node was away, or it is another group's. Put a new join token (`krakend-cluster-manager token create-join`) into the node's join token file: it enrols again automatically and keeps its id"
                 ),
             ));
         }
@@ -117,7 +117,7 @@ fn judge(port: &NodePort, chain: &[CertificateDer<'_>]) -> Result<Certified, Unf
             peer: None,
         }),
         Ok(CertifiedRole::Manager(_)) => Err(Unfit::Status(Status::permission_denied(
-            "a manager's certificate opens no node session",
+            "a manager's certificate cannot open a node session",
         ))),
         Err(reason) => Err(Unfit::Status(Status::unauthenticated(reason))),
     }
@@ -131,7 +131,7 @@ fn outlived(port: &NodePort, not_after_ms: u64) -> Result<(), Unfit> {
     Err(refused(
         "certificate-outlived",
         format!(
-            "this node's certificate ended at {}, more than {} days ago: put a new join token (`krakend-cluster-manager token create-join`) into the node's join token file; it enrols again by itself and keeps its id",
+            "this node's certificate expired at {}, more than {} days ago: put a new join token (`krakend-cluster-manager token create-join`) into the node's join token file; it enrols again automatically and keeps its id",
             clock::rfc3339(not_after_ms),
             CertificateLife::GRACE_MS / DAY_MS
         ),
@@ -177,7 +177,7 @@ pub async fn renew(
     };
     if certified.expired && known.is_none() {
         return Err(Status::permission_denied(
-            "the certificate has run out and the group does not know this node any more: put a new join token into its join token file",
+            "the certificate has expired and the group does not know this node any more: put a new join token into its join token file",
         ));
     }
     let fleet = known.as_ref().unwrap_or(&certified.fleet);

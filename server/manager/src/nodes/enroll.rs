@@ -38,7 +38,7 @@ pub async fn enroll(
     let token_id = uuid_from("token_id", &request.token_id).map_err(invalid)?;
     if request.token_secret.len() > 64 || request.csr_pem.len() > 16 * 1024 {
         return Err(Status::invalid_argument(
-            "the enrolment's fields are longer than any join token or request is",
+            "the enrolment request is too large",
         ));
     }
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
@@ -82,7 +82,7 @@ pub async fn enroll_manager(
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     if request.token_secret.len() > 64 {
         return Err(Status::invalid_argument(
-            "the enrolment's fields are longer than any join token is",
+            "the enrolment request is too large",
         ));
     }
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());

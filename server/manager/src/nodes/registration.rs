@@ -43,7 +43,7 @@ pub fn expect_registered(port: &NodePort, node_id: NodeId) -> Result<(), Status>
     match registered(&port.group.stale().state, node_id) {
         Some(_) => Ok(()),
         None => Err(Status::aborted(
-            "the group has taken this node out: it has to register again",
+            "this node was removed: it must register again",
         )),
     }
 }

@@ -11,10 +11,10 @@ use crate::log::LogFormat;
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 #[command(
-    next_help_heading = "Settings of a manager, which its file (data_dir) and the environment (KRAKEND_CM_DATA_DIR) may have as well"
+    next_help_heading = "Manager settings (also in the settings file, as data_dir, and the environment, as KRAKEND_CM_DATA_DIR)"
 )]
 pub struct Partial {
-    /// This manager's name, for people [default: the host's name]
+    /// This manager's display name [default: the host's name]
     #[arg(long)]
     pub name: Option<String>,
     /// Directory for all that must survive a restart: log, state, keys [default: /var/lib/krakend-cluster-manager]
@@ -32,10 +32,10 @@ pub struct Partial {
     /// Where the other managers connect [default: LISTEN:7001]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen_managers: Option<String>,
-    /// Where balancers ask by DNS (UDP and TCP) which nodes take traffic; whoever reaches it may ask [default: none]
+    /// Where balancers ask by DNS (UDP and TCP) which nodes take traffic; it has no authentication [default: none]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen_dns: Option<String>,
-    /// Host or address under which others reach this manager [default: the host's name, or the listen address]
+    /// Host or address at which others reach this manager [default: the host's name, or the listen address]
     #[arg(long, value_name = "HOST")]
     pub advertise: Option<String>,
     /// Managers that form the group together, this one included, by their manager ports (7001) and separated by commas
@@ -54,13 +54,13 @@ pub struct Partial {
     /// File with the join token for --join [default: /etc/krakend/manager-join-token]
     #[arg(long, value_name = "FILE")]
     pub join_token_file: Option<PathBuf>,
-    /// Seconds for which a new manager must be caught up before it has a vote [default: 10]
+    /// Seconds for which a new manager must be caught up before it becomes a voter [default: 10]
     #[arg(long, value_name = "SECONDS")]
     pub promote_after_s: Option<u64>,
-    /// Seconds of silence after which a dead manager is taken out of the group, as --min-voters allows; 0: never [default: 86400, a day]
+    /// Seconds of silence after which a dead manager is removed, as --min-voters allows; 0: never [default: 86400, a day]
     #[arg(long, value_name = "SECONDS")]
     pub dead_manager_after_s: Option<u64>,
-    /// Managers with a vote that must be left when a dead one is taken out [default: 3]
+    /// Voters that must remain after a dead manager is removed [default: 3]
     #[arg(long, value_name = "NUMBER")]
     pub min_voters: Option<usize>,
     /// File with the group secret, or with several on lines of their own, the newest first [default: DATA_DIR/group-secret]
@@ -73,13 +73,13 @@ pub struct Partial {
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub https: Option<HttpsMode>,
-    /// File with the certificate chain for HTTPS, in PEM; read anew when it changes
+    /// File with the certificate chain for HTTPS, in PEM; reloaded when it changes
     #[arg(long, value_name = "FILE")]
     pub https_certificate_file: Option<PathBuf>,
     /// File with the private key of --https-certificate-file, in PEM
     #[arg(long, value_name = "FILE")]
     pub https_key_file: Option<PathBuf>,
-    /// Proxies before web interface and API, as addresses or networks (10.0.0.0/8), separated by commas: a request comes from where
+    /// Proxies in front of the dashboard and API, as addresses or networks (10.0.0.0/8), separated by commas: a request comes from where
     /// their X-Forwarded-For says, for the audit trail and against guessed tokens [default: none]
     #[arg(long, value_name = "ADDRESS")]
     #[serde(deserialize_with = "texts")]
@@ -97,19 +97,19 @@ pub struct Partial {
     /// Seconds for which a node that reaches no manager keeps the licence's limits [default: 604800, seven days]
     #[arg(long, value_name = "SECONDS")]
     pub lease_s: Option<u64>,
-    /// Seconds for which certificates are given, to managers and nodes; they are renewed after two thirds [default: 2592000, 30 days]
+    /// Lifetime of manager and node certificates, in seconds; they are renewed after two thirds [default: 2592000, 30 days]
     #[arg(long, value_name = "SECONDS")]
     pub certificate_life_s: Option<u64>,
     /// Directory into which the leader writes backups; it must exist [default: none are written]
     #[arg(long, value_name = "DIR")]
     pub backup_dir: Option<PathBuf>,
-    /// Time from backup to backup, for instance 15m or 24h [default: 1h]
+    /// Time between backups, for example 15m or 24h [default: 1h]
     #[arg(long, value_name = "TIME")]
     pub backup_every: Option<String>,
     /// How many backups are kept; the oldest are deleted [default: 24]
     #[arg(long, value_name = "NUMBER")]
     pub backup_keep: Option<usize>,
-    /// Largest configuration document that is taken, in bytes [default: 16777216, which is 16 MiB and the most]
+    /// Size limit of a configuration, in bytes [default: 16777216, which is 16 MiB, the maximum]
     #[arg(long, value_name = "BYTES")]
     pub max_document_bytes: Option<usize>,
     /// Bytes that must be free on the data directory's disk; with less the group takes no writes [default: 512 MiB, or 5 % of
@@ -119,7 +119,7 @@ pub struct Partial {
     /// Bytes of Raft log after which a manager writes a snapshot [default: 67108864, 64 MiB]
     #[arg(long, value_name = "BYTES")]
     pub raft_snapshot_threshold_bytes: Option<u64>,
-    /// Time after which it writes one however little was logged, for instance 1m [default: 10m]
+    /// Longest time between snapshots, for example 1m [default: 10m]
     #[arg(long, value_name = "TIME")]
     pub raft_snapshot_interval: Option<String>,
     /// Log entries that are kept behind a snapshot: a manager that missed more of them gets the whole snapshot [default: 100000]
@@ -141,19 +141,19 @@ pub struct Partial {
     /// File with the token for --influx-url, read at each use [default: none is sent]
     #[arg(long, value_name = "FILE")]
     pub influx_token_file: Option<PathBuf>,
-    /// How often finished minutes are sent to --influx-url, for instance 60s [default: 10s]
+    /// How often finished minutes are sent to --influx-url, for example 60s [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub influx_every: Option<String>,
-    /// Per cent of a fleet's requests that fail (status 500 and above) from which on there is an alarm; 0: never [default: 1]
+    /// Per cent of a fleet's requests that fail (status 500 and above) at which an alarm is raised; 0: never [default: 1]
     #[arg(long, value_name = "PERCENT")]
     pub alarm_error_percent: Option<f64>,
     /// The same for one endpoint, for one node, and for the calls to one backend [default: 25]
     #[arg(long, value_name = "PERCENT")]
     pub alarm_error_percent_each: Option<f64>,
-    /// Failures within some minutes that such an alarm needs at least: fewer may be chance [default: 5]
+    /// Minimum number of recent failures for such an alarm [default: 5]
     #[arg(long, value_name = "NUMBER")]
     pub alarm_min_errors: Option<u64>,
-    /// Restarts of a gateway by itself within ten minutes from which on there is an alarm; 0: never [default: 3]
+    /// Unexpected restarts of a gateway within ten minutes at which an alarm is raised; 0: never [default: 3]
     #[arg(long, value_name = "NUMBER")]
     pub alarm_gateway_restarts: Option<u64>,
     /// Whether /metrics is read without a token [default: false]
@@ -164,7 +164,7 @@ pub struct Partial {
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub log_format: Option<LogFormat>,
-    /// What is logged: error, warn, info, debug, trace (also as KrakenD calls them), or a list of target=level [default: info]
+    /// What is logged: error, warn, info, debug, trace (or KrakenD's names), or a list of target=level [default: info]
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
 }

@@ -71,10 +71,10 @@ fn digest(bytes: &[u8]) -> Digest {
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Expired(at) => write!(f, "this token ran out at {}", rfc3339(*at)),
+            Self::Expired(at) => write!(f, "this token expired at {}", rfc3339(*at)),
             Self::Revoked(at) => write!(f, "this token was revoked at {}", rfc3339(*at)),
             Self::Unknown => f.write_str(
-                "the group knows no such token: a part of it is missing, it is another group's, or it ended more than a week ago",
+                "unknown token: it is incomplete, belongs to another group, or expired over a week ago",
             ),
         }
     }

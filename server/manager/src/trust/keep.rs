@@ -162,7 +162,7 @@ impl Trust {
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner) = end
             }
-            Err(error) => tracing::error!("this manager's certificate is not renewed: {error:#}"),
+            Err(error) => tracing::error!("cannot renew this manager's certificate: {error:#}"),
         }
     }
 
@@ -178,7 +178,7 @@ impl Trust {
         match trouble {
             Ok(()) => *known = None,
             Err(text) if known.as_ref().is_none_or(|(before, _)| *before != text) => {
-                tracing::error!("the secrets stay as they are: {text}");
+                tracing::error!("keeping the current secrets: {text}");
                 *known = Some((text, clock::now_ms()));
             }
             Err(_) => {}
@@ -215,7 +215,7 @@ impl Trust {
         let ring = self.ring();
         let other = |id: &SecretId| *id != ring.in_use().id && ring.holds(*id);
         if let Some(id) = record.in_use.filter(other) {
-            tracing::info!("the group uses the secret {id} from now on");
+            tracing::info!("the group has switched to the secret {id}");
             self.take(group, ring.seen_by(&record));
         }
         let end_ms = self.not_after_ms();

@@ -16,9 +16,9 @@ const WITHIN: Duration = Duration::from_secs(30);
 pub enum DownloadError {
     #[error("the download failed: {0}")]
     Manager(String),
-    #[error("the document is longer than was ordered, or than {MAX_BYTES} bytes")]
+    #[error("the document is larger than announced, or than {MAX_BYTES} bytes")]
     TooLong,
-    #[error("the document's SHA-256 is not the one that was ordered")]
+    #[error("the document's SHA-256 does not match the order")]
     Digest,
     #[error("the download took longer than {WITHIN:?}")]
     Timeout,

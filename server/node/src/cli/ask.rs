@@ -51,5 +51,5 @@ async fn get(api: SocketAddr, path: &str) -> anyhow::Result<Value> {
     if !status.is_success() {
         bail!("the node at {api} answers {status}");
     }
-    serde_json::from_slice(&body).with_context(|| format!("{api} is no krakend-node"))
+    serde_json::from_slice(&body).with_context(|| format!("{api} is not a krakend-node"))
 }

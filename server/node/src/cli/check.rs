@@ -13,10 +13,10 @@ pub struct Arguments {
     /// The configuration file
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Try to take the port as well
+    /// Also try to bind the port
     #[arg(short, long)]
     test_gin_routes: bool,
-    /// Say what would be ignored or done differently, too
+    /// Also report what would be ignored or handled differently
     #[arg(short = 'n', long)]
     lint: bool,
 }

@@ -18,16 +18,16 @@ use krakend_settings::variables;
 
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Of a hundred GET requests so many are compared
+    /// Percentage of GET requests to compare
     #[arg(long, value_name = "PERCENT", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
     share: u8,
-    /// Seconds until the result [default: until Ctrl-C]
+    /// Seconds to run for [default: until Ctrl-C]
     #[arg(long, value_name = "SECONDS")]
     for_s: Option<u64>,
     /// The settings file of the node [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
-    /// Its data directory, whatever the file says
+    /// Its data directory, overriding the file
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
@@ -60,7 +60,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
         }
     };
     tell!(
-        "{} % of this node's GET requests go to the embedded gateway, too; clients get KrakenD's answers. Ctrl-C ends it.",
+        "{} % of this node's GET requests go to the embedded gateway, too; clients get KrakenD's answers. Press Ctrl-C to stop.",
         arguments.share
     );
     let mut lines = lines.lines();
@@ -73,7 +73,9 @@ pub async fn run(arguments: Arguments) -> ExitCode {
             _ = ctrl_c() => break,
         };
         let Some(line) = line else {
-            tell!("the node has ended the comparison: another configuration serves, or it stops");
+            tell!(
+                "the node stopped the comparison: its configuration changed, or it is shutting down"
+            );
             break;
         };
         if let Ok(compared) = serde_json::from_str::<Compared>(&line) {
@@ -106,7 +108,7 @@ fn add(rows: &mut BTreeMap<String, Row>, compared: Compared) {
 
 fn table(rows: &BTreeMap<String, Row>) -> String {
     if rows.is_empty() {
-        return "no GET request came that could be compared".into();
+        return "there were no GET requests to compare".into();
     }
     let mut text = String::new();
     for (endpoint, row) in rows {

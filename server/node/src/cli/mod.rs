@@ -40,8 +40,7 @@ const KRAKEND_USAGE: u8 = 255;
     name = "krakend-node",
     version,
     args_conflicts_with_subcommands = true,
-    after_help = "Exit codes: 0 ended as asked, 1 trouble while running, 2 wrong use, 78 wrong settings; `run` and `check` \
-                  end like KrakenD's."
+    after_help = "Exit codes: 0 success, 1 runtime error, 2 usage error, 78 invalid settings; `run` and `check` exit as KrakenD does."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -49,7 +48,7 @@ struct Cli {
     /// Settings file [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
-    /// Only say what is wrong with the settings, and end with 0 or 78
+    /// Check the settings and exit with 0 or 78
     #[arg(long)]
     check_settings: bool,
     #[command(flatten)]
@@ -76,12 +75,12 @@ enum Command {
     Status(Ask),
     /// Show how the embedded gateway would answer this node's own traffic
     ///
-    /// KrakenD serves on. A share of the GET requests goes to the embedded gateway as well, and so to the backends once more; where the
+    /// KrakenD keeps serving. A share of the GET requests goes to the embedded gateway as well, and so to the backends once more; where the
     /// answers differ is listed by endpoint.
     Compare(compare::Arguments),
-    /// Leave the cluster for good and end: frees the seat at once
+    /// Leave the cluster permanently, free the seat and exit
     ///
-    /// Asks the node that runs on this machine. It ends its gateway like after SIGTERM, tells the leader, and ends; the seat
+    /// Asks the node that runs on this machine. It stops its gateway as on SIGTERM, tells the leader, and exits; the seat
     /// is free at once instead of after five minutes. When no leader answers, the other members hear of it through gossip,
     /// and the next leader writes it. Started again, the node comes back under its id if there is a seat for it.
     Leave(Leave),
@@ -94,7 +93,7 @@ struct Leave {
     /// The settings file of the node that is to leave [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
-    /// Its data directory, whatever the file says
+    /// Its data directory, overriding the file
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
@@ -138,7 +137,7 @@ pub fn main() -> ExitCode {
         .build()
     {
         Ok(tokio) => tokio,
-        Err(error) => return fail(&anyhow::anyhow!("the runtime does not start: {error}")),
+        Err(error) => return fail(&anyhow::anyhow!("cannot start the runtime: {error}")),
     };
     let code = match cli.command {
         None if cli.check_settings => check_settings(cli.keys, cli.settings),

@@ -23,7 +23,7 @@ pub struct Arguments {
     /// The configuration file
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Listen here, whatever the file says
+    /// Listen here, overriding the file
     #[arg(short, long)]
     port: Option<u16>,
     /// Log more
@@ -121,7 +121,7 @@ async fn serve(arguments: &Arguments, path: &Path, document: &[u8]) -> anyhow::R
     tracing::info!("{name}: ending");
     tokio::select! {
         () = gateway.shutdown(GRACE) => {}
-        _ = signals.again() => anyhow::bail!("a second signal: ended at once"),
+        _ = signals.again() => anyhow::bail!("a second signal: stopped immediately"),
     }
     Ok(Ended::AsAsked)
 }

@@ -55,11 +55,11 @@ pub fn status(status: &Value) -> String {
 /// A line for each member, or why there is none.
 pub fn members(answer: &Value) -> String {
     if let Some(reason) = answer["free_version"]["reason"].as_str() {
-        return format!("This node is in no cluster: {reason}.");
+        return format!("This node is not in a cluster: {reason}.");
     }
     let members = answer["members"].as_array().filter(|it| !it.is_empty());
     let Some(members) = members else {
-        return "This node is in no cluster: it has not joined yet, or its settings have no `seed`."
+        return "This node is not in a cluster: it has not joined yet, or its settings have no `seed`."
             .into();
     };
     let mut lines = vec![format!("{:<38}{:<9}{:<23}STATE", "ID", "ROLE", "ADDRESS")];

@@ -82,7 +82,7 @@ async fn upkeep(gossip: Gossip, locator: Locator, seeds: Vec<String>, store: Arc
         found.truncate(MAX_SEEDS / 2);
         gossip.join(&found);
         if let Err(error) = remembered.write(&gossip, &store) {
-            tracing::warn!("the gossip members are not remembered: {error}");
+            tracing::warn!("cannot save the gossip members: {error}");
         }
         tokio::time::sleep(UPKEEP).await;
         locator.renew(&gossip, std::future::ready(found)).await;

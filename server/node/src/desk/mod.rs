@@ -70,12 +70,12 @@ impl Desk {
     pub fn obey(&self, word: &Drain) {
         match self.drain.obey(word) {
             Ok(Some(true)) => tracing::info!(
-                "an operator drains this node: its health path answers 503, what comes is served"
+                "an operator drained this node: its health path answers 503, but requests are still served"
             ),
             Ok(Some(false)) => tracing::info!("this node takes traffic again"),
             Ok(None) => {}
             // It holds all the same, until the next start.
-            Err(error) => tracing::error!("whether this node is drained is not stored: {error}"),
+            Err(error) => tracing::error!("cannot save this node's drain state: {error}"),
         }
         self.runtime.set_draining(self.drain.is_draining());
     }
@@ -100,7 +100,7 @@ impl Desk {
                     if state.drifted {
                         tracing::warn!("{}: {}", state.reason, state.file);
                     } else {
-                        tracing::info!("the gateway's file is again what this node wrote");
+                        tracing::info!("the gateway's file is restored");
                     }
                     *told = state;
                 }
@@ -116,7 +116,7 @@ impl Desk {
             ..Answer::default()
         };
         let Ok(_place) = self.places.try_acquire() else {
-            answer.problem = format!("the node does {MAX_QUESTIONS} such things already");
+            answer.problem = format!("the node is already handling {MAX_QUESTIONS} such requests");
             return answer;
         };
         match question.question {
@@ -124,10 +124,10 @@ impl Desk {
                 let began = Instant::now();
                 // What it would be started from after the next reboot.
                 if let Err(error) = self.applier.restore_document() {
-                    tracing::error!("the stored configuration is not written anew: {error}");
+                    tracing::error!("cannot rewrite the stored configuration: {error}");
                 }
                 match self.runtime.restart().await {
-                    Ok(_) => tracing::info!("the gateway was restarted, as an operator wanted"),
+                    Ok(_) => tracing::info!("an operator restarted the gateway"),
                     Err(error) => answer.problem = error.to_string(),
                 }
                 answer.took_ms = began.elapsed().as_millis() as u64;
@@ -156,7 +156,7 @@ impl Desk {
             // The session answers that one, which has the manager to download from.
             Some(Asked::CheckDocument(_)) | None => {
                 answer.problem = format!(
-                    "this node's program ({}) does not know that question: upgrade it",
+                    "this node's version ({}) does not support that request: upgrade it",
                     env!("CARGO_PKG_VERSION")
                 );
             }
@@ -188,7 +188,7 @@ impl Desk {
         };
         match document.len() {
             bytes if bytes > MAX_DOCUMENT => Err(format!(
-                "the file has {bytes} bytes, and a session carries {MAX_DOCUMENT} at once: publish it from the machine with `config publish`"
+                "the file has {bytes} bytes, over the session's limit of {MAX_DOCUMENT}: publish it from the machine with `config publish`"
             )),
             _ => Ok(document),
         }

@@ -111,7 +111,7 @@ impl LeaseKeeper {
             Ok(None) => return,
             Err(error) => {
                 tracing::error!(
-                    "the lease on disk is not accepted: {error}; until a manager gives another, the free version's limits hold"
+                    "the lease on disk is not accepted: {error}; the free limits apply until a manager sends a new one"
                 );
                 self.lock().problem = Some(error.to_string());
                 return;
@@ -121,10 +121,10 @@ impl LeaseKeeper {
         let was_ms = stored.meter.charged_ms;
         let booted = stored.meter.start(now.clone(), every_ms);
         tracing::info!(
-            "the time off and this start took {} of the lease{}; {} are left",
+            "downtime and this start used {} of the lease{}; {} left",
             span(stored.meter.charged_ms - was_ms),
             if booted {
-                " (the machine was booted meanwhile)"
+                " (the machine has rebooted)"
             } else {
                 ""
             },
@@ -252,7 +252,7 @@ impl LeaseKeeper {
 
     fn save(&self, stored: &Stored) {
         if let Err(error) = stored.save(&self.store) {
-            tracing::error!("what was charged against the lease is not written: {error}");
+            tracing::error!("cannot save the lease's used time: {error}");
         }
     }
 
@@ -272,7 +272,7 @@ impl LeaseKeeper {
         }
         let _alone = self.file.lock();
         if let Err(error) = Stored::remove(&self.store) {
-            tracing::error!("the lease is not removed: {error}");
+            tracing::error!("cannot remove the lease: {error}");
         }
     }
 
@@ -413,14 +413,14 @@ fn tell_of_end(cause: Cause, claims: &LeaseClaims) {
         Cause::WallClock => "going by this machine's clock, it was off for that long".to_owned(),
     };
     tracing::warn!(
-        "The lease of {} has ended, {why}: degrading to the free version. This node leaves the cluster; its gateway goes on",
+        "The lease of {} has ended, {why}: degrading to the free version. This node leaves the cluster; its gateway keeps serving",
         span(claims.duration_ms)
     );
 }
 
 fn tell_of_clock(moved_ms: i64) {
     tracing::warn!(
-        "this machine's clock was set {} by {}; the lease is charged by the time since the boot, so that changes nothing",
+        "this machine's clock was set {} by {}; the lease counts uptime, so it is not affected",
         if moved_ms > 0 { "forward" } else { "back" },
         span(moved_ms.unsigned_abs())
     );

@@ -37,7 +37,7 @@ pub enum BadLease {
     Signature,
     #[error(transparent)]
     Claims(#[from] LeaseError),
-    #[error("the lease is of group {given}, and this node belongs to {ours}")]
+    #[error("the lease is for group {given}, and this node belongs to {ours}")]
     OtherGroup { given: String, ours: String },
     #[error("the lease is of epoch {given}, and this node has one of epoch {held}")]
     OlderEpoch { given: u64, held: u64 },

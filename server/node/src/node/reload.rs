@@ -29,7 +29,7 @@ impl Reload {
     pub(super) async fn run(self, mut hangups: Signal) {
         while hangups.recv().await.is_some() {
             self.notifier.reloading();
-            tracing::info!("SIGHUP: reading certificates and the local configuration anew");
+            tracing::info!("SIGHUP: reloading certificates and the local configuration");
             self.session.send_replace(());
             match &self.settings.config {
                 // What a fleet publishes is newer than what the machine came with.
@@ -47,7 +47,7 @@ impl Reload {
 
 async fn renew(runtime: &dyn Runtime) {
     if let Err(error) = runtime.renew_certificates().await {
-        tracing::error!("the gateway shows the certificates before: {error}");
+        tracing::error!("the gateway keeps its previous certificates: {error}");
     }
 }
 
@@ -63,13 +63,13 @@ pub(crate) async fn serve_file(runtime: &dyn Runtime, path: &Path) -> Option<Vec
         Err(error) => error.to_string(),
         Ok(document) => match runtime.apply(&document).await {
             Ok(_) => {
-                tracing::info!("serving {file} as it is");
+                tracing::info!("reloaded {file}");
                 return Some(document);
             }
             Err(error) => naming(path, &error.to_string()),
         },
     };
-    tracing::error!("{file} is not taken, and the gateway serves on what it had: {reason}");
+    tracing::error!("cannot reload {file}, keeping the previous configuration: {reason}");
     None
 }
 

@@ -126,7 +126,7 @@ impl<H: Handler> PublicPort<H> {
             }
         };
         let before = std::mem::replace(&mut serving.address, server.local_addr());
-        tracing::info!(target: "gateway", "the gateway serves at {}, as its configuration says; at {before} it ends what is open", serving.address);
+        tracing::info!(target: "gateway", "the gateway serves at {}, as configured; draining open requests at {before}", serving.address);
         if let Some(old) = serving.server.replace(server) {
             let grace = self.drain_timeout;
             self.leaving
@@ -163,7 +163,7 @@ impl<H: Handler> PublicPort<H> {
 
 fn say(unfinished: usize) {
     if unfinished > 0 {
-        tracing::warn!(target: "gateway", open = unfinished, "connections did not end within the grace time");
+        tracing::warn!(target: "gateway", open = unfinished, "connections did not close within the grace period");
     }
 }
 

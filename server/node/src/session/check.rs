@@ -39,7 +39,7 @@ async fn check(
     runtime: Arc<dyn Runtime>,
 ) -> Result<Option<String>, String> {
     let Ok(_place) = PLACES.try_acquire() else {
-        return Err("the node checks other documents already".into());
+        return Err("the node is busy checking other documents".into());
     };
     let digest = |field, bytes: &[u8]| digest_from(field, bytes).map_err(|it| it.to_string());
     let wanted = Wanted {

@@ -296,7 +296,7 @@ impl Exchange<'_> {
         match changed {
             Ok(Some(enrolled)) => self.enrolled = enrolled,
             Ok(None) => {}
-            Err(error) => tracing::error!("the group's authorities are not stored: {error}"),
+            Err(error) => tracing::error!("cannot save the group's CA certificates: {error}"),
         }
         let busy = state.renewing.as_ref().is_some_and(|it| !it.is_finished());
         if trust.renew && !busy {
@@ -317,7 +317,7 @@ impl Exchange<'_> {
                     let message = Some(Out::CertificateKept(kept));
                     let _ = out.send(NodeMessage { message }).await;
                 }
-                Err(error) => tracing::warn!("the node's certificate is not renewed: {error}"),
+                Err(error) => tracing::warn!("cannot renew the node's certificate: {error}"),
             }
         })
     }
@@ -335,7 +335,7 @@ impl Exchange<'_> {
             membership.gossip().set_keys(ring);
         }
         if let Err(error) = self.follower.store.set_gossip_keys(&keys) {
-            tracing::error!("the gossip keys are not stored: {error}");
+            tracing::error!("cannot save the gossip keys: {error}");
             return Ok(());
         }
         let revision = ring.revision;

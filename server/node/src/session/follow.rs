@@ -242,7 +242,7 @@ impl Follower {
             Err(_) => return,
         };
         match renew(&self.store, connection.client).await {
-            Ok(_) => tracing::info!("the certificate had run out and is renewed"),
+            Ok(_) => tracing::info!("renewed the expired certificate"),
             Err(RenewError::Refused(reason)) => {
                 self.say(reason);
                 self.enroll_again(enrolled, address).await;
@@ -293,7 +293,7 @@ impl Follower {
             // Until the next session neither that nor gossip shows the leader a sign of life.
             End::Granted | End::Anew => route.again(address),
             End::Unrenewed => {
-                tracing::info!("registering again, so that the lease is renewed");
+                tracing::info!("registering again to renew the lease");
                 route.again(address);
             }
             End::Left | End::Ended => {}
@@ -307,9 +307,7 @@ impl Follower {
                 // Plainly as well: this line is looked for by its words.
                 krakend_log::tell!("{NO_SEAT}");
                 tracing::warn!("{NO_SEAT}");
-                tracing::info!(
-                    "the gateway goes on with what it has; joining is tried again by itself"
-                );
+                tracing::info!("the gateway keeps serving; retrying the join automatically");
             }
         } else {
             self.say(format!("the leader refuses this node ({code}): {message}"));
@@ -368,7 +366,7 @@ impl Follower {
             }
         });
         if let Err(error) = remembered {
-            tracing::warn!("the managers' addresses are not remembered: {error}");
+            tracing::warn!("cannot save the managers' addresses: {error}");
         }
     }
 

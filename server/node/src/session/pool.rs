@@ -94,8 +94,7 @@ impl Follower {
             .withdraw(GOSSIP_LEAVE_WITHIN)
             .await;
         tracing::warn!(
-            "left the cluster: the free version serves on with the last good configuration, without updates and \
-             statistics; joining is tried again by itself"
+            "left the cluster: the free version keeps serving the last good configuration, without updates or statistics; retrying the join automatically"
         );
     }
 }

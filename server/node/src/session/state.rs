@@ -87,7 +87,7 @@ impl State {
         let message = NodeMessage {
             message: Some(message),
         };
-        let full = |_| End::Lost("the manager takes no messages".into());
+        let full = |_| End::Lost("the manager is not accepting messages".into());
         self.out.try_send(message).map_err(full)
     }
 }

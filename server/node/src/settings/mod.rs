@@ -47,7 +47,7 @@ impl GatewayChoice {
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct Partial {
-    /// host:port of a manager or several (7000/tcp); names are resolved anew at each attempt. Without it the node stands alone
+    /// host:port of a manager or several (7000/tcp); names are resolved on each attempt. Without it the node stands alone
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(deserialize_with = "texts")]
     pub seed: Option<Vec<String>>,
@@ -57,14 +57,14 @@ pub struct Partial {
     /// File with the join token, which is read only to enrol [default: /etc/krakend/join-token]
     #[arg(long, value_name = "FILE")]
     pub join_token_file: Option<PathBuf>,
-    /// Name for people, as the dashboard shows it [default: the host's name]
+    /// Name to show on the dashboard [default: the host's name]
     #[arg(long)]
     pub name: Option<String>,
     /// Address of gossip over UDP [default: 0.0.0.0:7000]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
     pub gossip_listen: Option<SocketAddr>,
-    /// host:port under which others reach this node's gossip [default: this machine's address towards the managers]
+    /// host:port at which others reach this node's gossip [default: this machine's address towards the managers]
     #[arg(long, value_name = "HOST:PORT")]
     pub gossip_advertise: Option<String>,
     /// Which gateway to run [default: auto]
@@ -74,7 +74,7 @@ pub struct Partial {
     /// The krakend program [default: the one on the PATH]
     #[arg(long, value_name = "FILE")]
     pub krakend_bin: Option<PathBuf>,
-    /// The gateway's public address, whatever the configuration says [default: its `listen_ip` and `port`, or 0.0.0.0:8080; [::]:8080 on a
+    /// The gateway's public address, overriding the configuration [default: its `listen_ip` and `port`, or 0.0.0.0:8080; [::]:8080 on a
     /// machine that has IPv6 alone]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
@@ -103,7 +103,7 @@ pub struct Partial {
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub log_format: Option<LogFormat>,
-    /// error, warn, info, debug (also as KrakenD calls them), or a list of target=level [default: info]
+    /// error, warn, info, debug (or KrakenD's names), or a list of target=level [default: info]
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
 }

@@ -130,7 +130,7 @@ fn values_that_cannot_hold_say_what_to_write() {
     );
     let told: Vec<&str> = text.lines().collect();
     for (key, says) in [
-        ("seed", "no port"),
+        ("seed", "not a port"),
         ("sample_period_s", "divide a minute"),
         ("log_level", "error, warn"),
     ] {

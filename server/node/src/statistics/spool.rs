@@ -197,7 +197,7 @@ impl Spool {
                     .is_multiple_of(360)
                 {
                     tracing::warn!(
-                        "the oldest statistics samples are dropped: {samples} of {bytes} bytes wait for a manager"
+                        "dropping the oldest statistics samples: {samples} ({bytes} bytes) are waiting for a manager"
                     );
                 }
                 self.remove(*stream, seq);

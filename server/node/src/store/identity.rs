@@ -213,7 +213,7 @@ impl Store {
         };
         let text = String::from_utf8(bytes).map_err(|_| StoreError::Malformed {
             path: path.display().to_string(),
-            reason: "it is no PEM text".into(),
+            reason: "it is not PEM".into(),
         })?;
         Ok(Some(text.into()))
     }

@@ -25,7 +25,7 @@ pub enum Unsealed<T> {
 pub fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<Unsealed<T>, String> {
     let value = serde_json::from_slice::<Value>(bytes);
     let mut value = value.map_err(|error| error.to_string())?;
-    let map = value.as_object_mut().ok_or("it is no JSON object")?;
+    let map = value.as_object_mut().ok_or("it is not a JSON object")?;
     let Some(checksum) = map.shift_remove(CHECKSUM) else {
         return Ok(Unsealed::Unproved(value));
     };

@@ -48,10 +48,7 @@ impl Store {
         let copy = disk::read(&self.path(COPY))?;
         let was_there = path.exists() || copy.is_some();
         if let Some(Ok(identity)) = copy.map(|bytes| read_identity(&bytes)) {
-            tracing::warn!(
-                "{}: {reason}; it is written anew from its copy",
-                path.display()
-            );
+            tracing::warn!("{}: {reason}; restoring it from its copy", path.display());
             self.set_aside(NODE)?;
             self.set_identity(&identity)?;
             return Ok(identity);
@@ -61,8 +58,7 @@ impl Store {
             self.set_aside(NODE)?;
             self.set_aside(COPY)?;
             tracing::error!(
-                "{}: {reason}, and so is its copy; the gateway serves on, and the node has to enrol again with a join \
-                 token. What is left of the files is beside them, named *.damaged",
+                "{}: {reason}, and so is its copy; the gateway keeps serving, and the node has to enrol again with a join token. The damaged files are kept as *.damaged",
                 path.display()
             );
         }

@@ -12,13 +12,13 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Why a certificate was not exchanged. The one before stays.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
-    #[error("the manager gives this node no certificate: {0}")]
+    #[error("the manager refused this node a certificate: {0}")]
     Refused(String),
     #[error("the manager does not answer: {0}")]
     Later(String),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("making the node's key failed: {0}")]
+    #[error("cannot generate the node's key: {0}")]
     Key(#[from] rcgen::Error),
 }
 

@@ -80,13 +80,13 @@ impl Alarms {
         let before = raised.insert(kind, alarm);
         drop(raised);
         if before.is_none() {
-            tracing::warn!(alarm = kind.as_str(), "an alarm is raised");
+            tracing::warn!(alarm = kind.as_str(), "alarm raised");
         }
     }
 
     pub(crate) fn clear(&self, kind: AlarmKind) {
         if self.lock().remove(&kind).is_some() {
-            tracing::info!(alarm = kind.as_str(), "an alarm is over");
+            tracing::info!(alarm = kind.as_str(), "alarm cleared");
         }
     }
 

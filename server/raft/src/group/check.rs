@@ -215,13 +215,13 @@ impl Inner {
 
     pub(super) async fn quarantine(&self, index: u64) {
         let message = format!(
-            "the state of this manager differs from the majority's at entry {index}: it gives no reads and does not lead. It restarts by itself and rebuilds its state from the others; where it did so within the last hour, it waits for an operator to restart it"
+            "the state of this manager differs from the majority's at entry {index}: it refuses reads and does not lead. It restarts automatically and rebuilds its state from the others; if it already did so within the last hour, it waits for an operator to restart it"
         );
         let path = mark(self.local.data_dir());
         let text = format!("{message}\n");
         let marked = rt::spawn_blocking(move || write_atomic(&path, text.as_bytes())).await;
         if let Ok(Err(error)) = marked {
-            tracing::error!(%error, "the quarantine does not outlive a restart");
+            tracing::error!(%error, "cannot save the quarantine, so a restart will lift it");
         }
         tracing::error!("{message}");
         self.alarms.raise(AlarmKind::StateDiverged, message);
@@ -249,7 +249,7 @@ impl Inner {
             }
             if was_rebuilt_lately(&dir) {
                 tracing::error!(
-                    "this manager differs again within an hour of its last rebuild, so it does not restart by itself: look at its memory and its disk"
+                    "this manager diverged again within an hour of its last rebuild, so it will not restart automatically: check its memory and disk"
                 );
                 return std::future::pending().await;
             }

@@ -103,7 +103,7 @@ pub(super) async fn watch(inner: Weak<Inner>) {
         if !said {
             said = true;
             tracing::error!(
-                "this manager's clock is {} the others': as leader it stamps nothing and hands the leadership on; correct its clock (NTP)",
+                "this manager's clock is {} the others': as leader it writes nothing and transfers leadership; correct its clock (NTP)",
                 text(ahead_ms)
             );
         }
@@ -114,7 +114,7 @@ pub(super) async fn watch(inner: Weak<Inner>) {
         if let Some(to) = inner.well_timed_successor(ahead_ms)
             && let Err(error) = inner.transfer(to).await
         {
-            tracing::warn!(%error, "the leadership is not handed on yet");
+            tracing::warn!(%error, "leadership is not transferred yet");
         }
     }
 }

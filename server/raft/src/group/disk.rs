@@ -114,10 +114,10 @@ impl Inner {
     /// Raises alarms for what is not written and will be tried again, and ends them.
     fn tell_troubles(&self) {
         let snapshot = self.shared.snapshot_trouble.reason().map(|reason| {
-            format!("a snapshot is due and was not written, so the log grows. It is tried again: {reason}")
+            format!("cannot write a snapshot, so the log keeps growing. Retrying: {reason}")
         });
         let state = self.shared.state_trouble.reason().map(|reason| {
-            format!("the applied state is not written to disk, so the next start takes longer. It is tried again: {reason}")
+            format!("cannot write the applied state to disk, so the next start will take longer. Retrying: {reason}")
         });
         for (kind, message) in [
             (AlarmKind::SnapshotFailing, snapshot),
@@ -155,7 +155,7 @@ impl Inner {
         });
         let (space, reserve, snapshot) = match looked.await {
             Ok(Ok(found)) => found,
-            Ok(Err(error)) => return tracing::warn!(%error, "the disk does not say how full it is"),
+            Ok(Err(error)) => return tracing::warn!(%error, "cannot read the disk's free space"),
             Err(_) => return,
         };
         self.disk.send_replace(DiskFigures {
@@ -173,7 +173,7 @@ impl Inner {
             self.alarms.raise(
                 AlarmKind::DiskLow,
                 format!(
-                    "{} MiB are available where {} lies, and {} MiB are the reserve: make room; until then this manager takes no ordinary writes while it leads",
+                    "{} MiB are available on the disk of {}, below the reserve of {} MiB: free some space; until then this manager refuses ordinary writes while it leads",
                     space.available / MIB,
                     self.local.data_dir().display(),
                     reserve / MIB
@@ -196,7 +196,7 @@ impl Inner {
             && let Some(successor) = self.successor()
             && let Err(error) = self.transfer(successor).await
         {
-            tracing::warn!(%error, "the leadership was not handed over; the others elect when this manager stops");
+            tracing::warn!(%error, "cannot transfer leadership; the others will elect a leader when this manager stops");
         }
         note_fault(&self, reason);
     }
@@ -229,7 +229,7 @@ impl Inner {
         });
         let names = names.collect::<Vec<_>>().join(", ");
         Some(format!(
-            "the disks of these managers are nearly full: {names}; the others are no majority, so make room on them"
+            "the disks of these managers are nearly full: {names}; the others are not a majority, so free some space"
         ))
     }
 }
@@ -295,7 +295,7 @@ fn keep_reserve(dir: &Path, space: DiskSpace, reserve: u64) {
     let file = ReserveFile::new(dir, bytes);
     let taken = file.is_taken();
     let done = if taken && space.available < bytes {
-        tracing::warn!("the disk is full: the reserve file is given up for what must be written");
+        tracing::warn!("the disk is full: releasing the reserve file for essential writes");
         file.give_up()
     } else if !taken && bytes > 0 && space.available >= reserve + 2 * bytes {
         file.take()
@@ -303,7 +303,7 @@ fn keep_reserve(dir: &Path, space: DiskSpace, reserve: u64) {
         Ok(())
     };
     if let Err(error) = done {
-        tracing::warn!(%error, "the reserve file is not as it should be");
+        tracing::warn!(%error, "cannot maintain the reserve file");
     }
 }
 

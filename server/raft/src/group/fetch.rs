@@ -58,7 +58,7 @@ pub(super) async fn fetch(
         if attempts.is_multiple_of(SAY_EVERY) {
             tracing::error!(
                 ?reasons,
-                "neither state nor snapshot reach to where the log begins (entry {at_least}): waiting for another manager to give a snapshot"
+                "neither state nor snapshot reaches the start of the log (entry {at_least}): waiting for a snapshot from another manager"
             );
         }
         attempts = attempts.wrapping_add(1);
@@ -89,7 +89,7 @@ async fn fetch_from(
     let position = meta.last_log_id.as_ref().map(codec::position);
     let position = position
         .filter(|it| it.index >= at_least)
-        .ok_or("its snapshot does not reach far enough")?;
+        .ok_or("its snapshot is too old")?;
     let pieces = pieces.map(|piece| piece.map(|it| it.payload));
     let received = receive_snapshot(files, position, pieces).await;
     received.map_err(said)
@@ -126,7 +126,7 @@ impl Inner {
             .fetches
             .clone()
             .try_acquire_owned()
-            .map_err(|_| Status::unavailable("a snapshot is being given to another manager"))?;
+            .map_err(|_| Status::unavailable("a snapshot is being sent to another manager"))?;
         let (files, shared) = (self.files.clone(), self.shared.clone());
         let no_room = self.no_room_for_snapshot();
         let give = move || {

@@ -116,7 +116,7 @@ impl Inner {
         }
         if found.len() + 1 < expect {
             return Ok(Step::Waiting(format!(
-                "{} of {expect} managers are there{}",
+                "{} of {expect} managers are up{}",
                 found.len() + 1,
                 unheard(&missing)
             )));

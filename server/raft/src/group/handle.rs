@@ -378,7 +378,7 @@ impl GroupHandle {
             && let Some(to) = self.inner.successor()
             && let Err(error) = self.inner.transfer(to).await
         {
-            tracing::warn!(%error, "stopping as leader; the others elect");
+            tracing::warn!(%error, "stopping as leader; the others will elect a new one");
         }
         self.inner.stop().await;
     }

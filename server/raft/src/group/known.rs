@@ -87,6 +87,6 @@ async fn write(inner: &Inner, managers: Vec<KnownManager>) {
         krakend_storage::write_atomic(&path, &content)
     };
     if let Ok(Err(error)) = rt::spawn_blocking(write).await {
-        tracing::warn!(%error, "the known managers are not written down");
+        tracing::warn!(%error, "cannot save the list of known managers");
     }
 }

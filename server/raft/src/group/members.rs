@@ -38,7 +38,7 @@ impl Inner {
             let reply = if self.is_leader() {
                 let done = rt::timeout_at(deadline, self.handle_change(change.clone()));
                 done.await.unwrap_or_else(|_| {
-                    let reason = "its time was over".into();
+                    let reason = "it timed out".into();
                     ChangeReply::Failed(ChangeError::Indeterminate(reason))
                 })
             } else {

@@ -240,7 +240,7 @@ async fn cover_gap(opened: &Opened) -> Result<(), OpenError> {
     }
     tracing::warn!(
         applied,
-        "no snapshot reaches to where the log begins: writing one"
+        "no snapshot reaches the start of the log: writing one"
     );
     let files = opened.files.clone();
     let written = rt::spawn_blocking(move || build_snapshot(&frozen, &files)).await;

@@ -40,7 +40,7 @@ pub(super) async fn run(inner: Weak<Inner>, others: Vec<String>) {
                         tracing::info!(old = %old.manager_id, "this manager has taken the place of its old id");
                         continue;
                     }
-                    Err(error) => tracing::error!(%error, "the identity cannot be kept"),
+                    Err(error) => tracing::error!(%error, "cannot save the identity"),
                 }
             }
             Err(reason) => {
@@ -185,7 +185,7 @@ impl Inner {
     /// Waits until the group has let this manager in again.
     pub(super) async fn wait_for_place(&self) {
         let begun = Instant::now();
-        let reason = "the others are asked to let it in under its new id";
+        let reason = "asking the others to admit it under its new id";
         self.waits_for.send_replace(Some(reason.into()));
         while !self.is_member(self.local.identity().manager_id) {
             rt::sleep(super::inner::RETRY).await;

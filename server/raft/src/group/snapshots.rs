@@ -93,7 +93,7 @@ impl Inner {
         let wanted = room_for(newest, self.behind.bytes());
         (available < wanted).then(|| {
             format!(
-                "{} MiB are available where {} lies, and a snapshot may take {} MiB: make room",
+                "{} MiB are available on the disk of {}, and a snapshot may need {} MiB: free some space",
                 available / MIB,
                 self.local.data_dir().display(),
                 wanted.div_ceil(MIB)

@@ -278,7 +278,7 @@ impl Local {
     fn verify_protocol(&self, handshake: &Handshake) -> Result<(), Status> {
         if handshake.protocol != PROTOCOL {
             return Err(refused(format!(
-                "the caller speaks protocol {}, this manager {PROTOCOL}: run versions that fit together",
+                "the caller speaks protocol {}, this manager {PROTOCOL}: run compatible versions",
                 handshake.protocol
             )));
         }
@@ -328,7 +328,7 @@ impl Local {
             && meant != store
         {
             return Err(refused(format!(
-                "the data directory of manager {id} is another than when it joined: a wiped manager needs a new id"
+                "the data directory of manager {id} has changed since it joined: a wiped manager needs a new id"
             )));
         }
         Ok(())
@@ -372,7 +372,7 @@ impl Local {
         let is_former = current.state.lineage().any(|it| it.group_id == theirs);
         match is_former {
             true => format!(
-                "group {theirs} has ended and goes on as group {ours}, this one: stop the caller, move its data directory away (keep the group secret) and start it again, and it joins as a new manager"
+                "group {theirs} was replaced by group {ours}, this one: stop the caller, move its data directory away (keep the group secret) and start it again, and it joins as a new manager"
             ),
             false => format!("this manager belongs to group {ours}, the caller to group {theirs}"),
         }

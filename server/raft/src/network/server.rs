@@ -60,7 +60,9 @@ impl PeerService {
         let certificates = request.peer_certs();
         let leaf = certificates.as_ref().and_then(|chain| chain.first());
         let leaf = leaf.ok_or_else(|| {
-            Status::unauthenticated("port 7001 wants a manager's certificate; none was shown")
+            Status::unauthenticated(
+                "port 7001 requires a manager's certificate; none was presented",
+            )
         })?;
         verify(leaf.as_ref()).map_err(|reason| {
             tracing::warn!(reason, peer = ?request.remote_addr(), "refused a connection to the managers' port");

@@ -19,7 +19,7 @@ pub enum OfflineError {
         found: Uuid,
         given: Uuid,
     },
-    #[error("{} is not whole: {reason}. Recover from another manager's directory, or restore a backup", dir.display())]
+    #[error("{} is incomplete: {reason}. Recover from another manager's directory, or restore a backup", dir.display())]
     Incomplete { dir: PathBuf, reason: String },
     #[error("log entry {index} in {} cannot be read: {reason}. Recover from another manager's directory, or restore a backup", dir.display())]
     Entry {
@@ -27,9 +27,9 @@ pub enum OfflineError {
         index: u64,
         reason: String,
     },
-    #[error("the backup {} does not hold what it should: {reason}", file.display())]
+    #[error("the backup {} is invalid: {reason}", file.display())]
     BackupContent { file: PathBuf, reason: String },
-    #[error("the state cannot go on as another group: {0}")]
+    #[error("the state cannot continue as another group: {0}")]
     Rejected(#[from] Rejected),
     #[error("writing failed: {0}")]
     Write(#[from] std::io::Error),

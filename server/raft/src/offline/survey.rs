@@ -138,7 +138,7 @@ async fn replay(data_dir: &Path, log: &LogStore) -> Result<Replayed, OfflineErro
         return Err(OfflineError::Incomplete {
             dir: data_dir.into(),
             reason: format!(
-                "its log begins behind entry {purged}, but its newest snapshot ends before it"
+                "its log begins after entry {purged}, but its newest snapshot ends before it"
             ),
         });
     }

@@ -244,10 +244,7 @@ fn fail(shared: &Shared, reason: String) {
     let before = std::mem::replace(&mut shared.write().unwritten, Unwritten::everything());
     drop(before);
     if shared.state_trouble.reason().is_none() {
-        tracing::error!(
-            reason,
-            "the applied state is not written; it is tried again"
-        );
+        tracing::error!(reason, "cannot write the applied state; retrying");
     }
     shared.state_trouble.note(reason);
 }
@@ -286,7 +283,7 @@ fn write(store: &StateStore, frozen: Current) -> Result<(), StateError> {
             .map(|key| (key.to_bytes(), state.encode_record(key)));
         match store.write(&meta, changes) {
             Err(error @ StateError::Open { .. }) => {
-                tracing::warn!(%error, "the applied state is written anew");
+                tracing::warn!(%error, "rewriting the applied state");
             }
             written => return written,
         }

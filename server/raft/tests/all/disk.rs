@@ -122,10 +122,10 @@ async fn below_the_reserve_only_what_keeps_the_group_alive_is_written() {
     })
     .await;
     available.store(99 * MIB, Ordering::SeqCst);
-    until("an alarm is raised", || is_low(&handle)).await;
+    until("alarm raised", || is_low(&handle)).await;
     let error = handle.propose(fleet(), soon()).await.unwrap_err();
     assert!(matches!(error, ProposeError::ReadOnly { .. }), "{error}");
-    assert!(error.to_string().contains("make room"), "{error}");
+    assert!(error.to_string().contains("free some space"), "{error}");
     propose(&handle, Command::Tick).await;
     propose(&handle, write(1)).await;
     a_node_comes_stays_and_goes(&handle).await;
@@ -369,7 +369,7 @@ async fn snapshots_that_are_due_wait_for_room_on_the_disk() {
     assert!(!has_snapshot_of_all(&handle));
     assert_eq!(half_written(&manager), 0);
     let refused = handle.snapshot().await.unwrap_err().to_string();
-    assert!(refused.contains("make room"), "{refused}");
+    assert!(refused.contains("free some space"), "{refused}");
     disk.make_room();
     until("the snapshot is written", || has_snapshot_of_all(&handle)).await;
     until("the alarm is over", || !fails_to_snapshot(&handle)).await;

@@ -17,19 +17,19 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// A backup that cannot be used. Nothing of it was used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    #[error("{} is no backup of a cluster: make one with `krakend-cluster-manager snapshot save FILE`", file.display())]
+    #[error("{} is not a cluster backup: create one with `krakend-cluster-manager snapshot save FILE`", file.display())]
     NoBackup { file: PathBuf },
     #[error("the backup {} has format {found}; this program reads format {FORMAT}: use the version that wrote it, or a newer one", file.display())]
     UnknownFormat { file: PathBuf, found: u32 },
-    #[error("the backup {} is incomplete: it ends after {bytes} bytes without its closing mark. Take another copy, or an older backup", file.display())]
+    #[error("the backup {} is incomplete: it ends after {bytes} bytes without its closing mark. Use another copy, or an older backup", file.display())]
     Truncated { file: PathBuf, bytes: u64 },
-    #[error("the backup {} is damaged: its content has the SHA-256 {found}, it says {stored}. Take another copy, or an older backup", file.display())]
+    #[error("the backup {} is damaged: its SHA-256 is {found}, expected {stored}. Use another copy, or an older backup", file.display())]
     Digest {
         file: PathBuf,
         found: String,
         stored: String,
     },
-    #[error("the backup {} does not hold what it should at {what}: {reason}", file.display())]
+    #[error("the backup {} is invalid at {what}: {reason}", file.display())]
     Malformed {
         file: PathBuf,
         what: String,

@@ -114,7 +114,7 @@ impl Identity {
         };
         match copy::read(dir) {
             Ok(Some(identity)) if identity.group_id.is_some() => {
-                tracing::error!(%damage, "the identity is written anew from its copy beside the log");
+                tracing::error!(%damage, "restoring the identity from its copy beside the log");
                 identity.save(dir)?;
                 Ok(identity)
             }
@@ -143,7 +143,7 @@ impl Identity {
         let owner = match copy::read(dir) {
             Ok(owner) => owner,
             Err(reason) => {
-                tracing::warn!(reason, dir = %dir.display(), "the copy of the identity beside the log is damaged and is written anew");
+                tracing::warn!(reason, dir = %dir.display(), "the copy of the identity beside the log is damaged: rewriting it");
                 None
             }
         };

@@ -22,7 +22,7 @@ pub(super) fn read(dir: &Path) -> Result<Option<VoteRecord>, LogError> {
     match vote {
         Ok(vote) => Ok(Some(vote)),
         Err(reason) => {
-            tracing::warn!(file = %path.display(), reason, "the second copy of the vote is damaged and is written anew from the log");
+            tracing::warn!(file = %path.display(), reason, "the second copy of the vote is damaged: restoring it from the log");
             Ok(None)
         }
     }

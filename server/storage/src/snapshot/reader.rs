@@ -88,7 +88,7 @@ fn read_head(file: &mut impl Read, path: &Path) -> Result<Vec<u8>, SnapshotError
         .map_err(|error| damaged(error.to_string()))?;
     let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
     if !head.starts_with(MAGIC) {
-        return Err(damaged("it is no snapshot".into()));
+        return Err(damaged("it is not a snapshot".into()));
     }
     let (format, meta_bytes) = (word(MAGIC.len()), word(MAGIC.len() + 4));
     if format != FORMAT {

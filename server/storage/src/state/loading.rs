@@ -120,7 +120,7 @@ impl Found {
             }
             Some((&PACK_PREFIX, rest)) => {
                 let unpacked = pack_number(rest).and_then(|it| self.unpack(it, value));
-                unpacked.ok_or("it is no pack of records")?;
+                unpacked.ok_or("it is not a pack of records")?;
             }
             _ if key == META_KEY => self.meta = Some(value.into()),
             _ if key == TALLY_KEY => self.stored_tally = Some(value.into()),
@@ -170,7 +170,7 @@ impl Records<'_> {
             Some((&RECORD_PREFIX, rest)) => vec![(rest.into(), value.into())],
             Some((&PACK_PREFIX, rest)) => {
                 let living = pack_number(rest).and_then(|it| self.living(it, value));
-                living.ok_or_else(|| self.stored.damaged("it is no pack of records".into()))?
+                living.ok_or_else(|| self.stored.damaged("it is not a pack of records".into()))?
             }
             _ => Vec::new(),
         };

@@ -140,7 +140,7 @@ impl StateStore {
         let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
         (available < wanted).then(|| {
             format!(
-                "{} MiB are available where {} lies, and it takes {} MiB: make room",
+                "{} MiB are available on the disk of {}, and it needs {} MiB: free some space",
                 mib(available),
                 self.dir.display(),
                 mib(wanted)

@@ -214,7 +214,7 @@ fn a_pack_that_is_damaged_or_lost_is_noticed() {
         .insert(pack_key(2), sealed)
         .unwrap();
     let error = open(dir.path()).unwrap_err();
-    assert!(error.to_string().contains("no pack"), "{error}");
+    assert!(error.to_string().contains("not a pack"), "{error}");
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl<'a> Writing<'a> {
             let sealed = stored.ok_or_else(|| format!("pack {oldest} is gone"))?;
             let content = record::open(&key, &sealed)?;
             let mentions =
-                mentions(content).ok_or_else(|| format!("pack {oldest} is not whole"))?;
+                mentions(content).ok_or_else(|| format!("pack {oldest} is incomplete"))?;
             for (key, value) in mentions {
                 let lives =
                     matches!(self.tally.place(key), Some(Place::Packed(at, _)) if at == oldest);

@@ -35,7 +35,7 @@ fn of_a_reaped_node_whose_lease_goes_on_it_is_said_for_how_long() {
         }
     };
     let said = reason(reaped_ms);
-    assert!(said.ends_with("serve for up to 2 h more"), "{said}");
+    assert!(said.ends_with("valid for up to 2 h more"), "{said}");
     assert_eq!(
         reason(reaped_ms + 90 * 60_000),
         "down for the whole reap time"

@@ -68,7 +68,7 @@ fn who_comes_with_an_ended_join_token_is_told_what_became_of_it_for_a_week() {
     group.pass(1);
     assert!(!is_known(&group, 1) && !is_known(&group, 2));
     let unknown = enroll(&mut group, 2).expect_err("gone").to_string();
-    assert!(unknown.contains("more than a week ago"), "{unknown}");
+    assert!(unknown.contains("over a week ago"), "{unknown}");
 }
 
 #[test]

@@ -88,7 +88,7 @@ pub fn understood(query: StatisticsQuery, now: u64) -> Result<Asked, Failure> {
         Some(other) => {
             return Err(Failure::bad_request(
                 "bad-order",
-                format!("`order` is {other:?}: take requests, errors, p99 or bytes"),
+                format!("`order` is {other:?}: use requests, errors, p99 or bytes"),
             ));
         }
     };

@@ -54,7 +54,7 @@ impl Binary {
         for path in candidates.filter(|p| p.is_file()) {
             match Self::open(&path).await {
                 Ok(binary) => return Some(binary),
-                Err(error) => tracing::warn!(%error, "passing over a krakend program"),
+                Err(error) => tracing::warn!(%error, "skipping a krakend program"),
             }
         }
         None

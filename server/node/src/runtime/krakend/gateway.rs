@@ -110,7 +110,7 @@ impl GatewayProcess {
         let _gone = self.orders.send(Order::Terminate).await;
         if tokio::time::timeout(limit, self.exit()).await.is_err() {
             tracing::warn!(target: "gateway", pid = self.pid, limit_ms = limit.as_millis() as u64,
-                "the gateway did not end on SIGTERM; killing it");
+                "the gateway did not exit on SIGTERM; killing it");
             self.kill().await;
         }
     }

@@ -132,7 +132,7 @@ impl Supervisor {
             Err(error) => {
                 live.process.kill().await;
                 return Err(ApplyError::NotHealthy {
-                    reason: format!("does not learn which tokens are revoked: {error}"),
+                    reason: format!("did not accept the revoked tokens: {error}"),
                     last_lines: live.process.last_lines.without_trace(),
                 });
             }
@@ -246,7 +246,7 @@ impl Supervisor {
                     return;
                 }
                 Err(error) => {
-                    tracing::error!(target: "gateway", %error, "the gateway could not be started again")
+                    tracing::error!(target: "gateway", %error, "cannot restart the gateway")
                 }
             }
         }

@@ -111,13 +111,13 @@ fn from_upstream(
 
 fn failed(exchange: &mut Exchange, error: &ExchangeError) -> Response<DoorBody> {
     if error.is_unsent() {
-        return retry_later(exchange, "the gateway is starting again");
+        return retry_later(exchange, "the gateway is restarting");
     }
-    tracing::warn!(target: "gateway", error = error as &dyn std::error::Error, "the gateway broke off a request");
+    tracing::warn!(target: "gateway", error = error as &dyn std::error::Error, "the gateway aborted a request");
     own_answer(
         exchange,
         StatusCode::BAD_GATEWAY,
-        "the gateway broke off the request",
+        "the gateway aborted the request",
     )
 }
 
@@ -129,7 +129,7 @@ fn unavailable(shared: &Shared, request: &Request<Incoming>) -> Response<DoorBod
         request.uri().path(),
     );
     if shared.is_configured() {
-        retry_later(&mut exchange, "the gateway is starting again")
+        retry_later(&mut exchange, "the gateway is restarting")
     } else {
         retry_later(&mut exchange, "this node has no configuration yet")
     }

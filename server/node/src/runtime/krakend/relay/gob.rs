@@ -43,7 +43,7 @@ async fn read_length(from: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
         return Ok(first.into());
     }
     let mut length = 0;
-    for _ in 0..bytes_after(first).ok_or_else(|| invalid("a length is no length"))? {
+    for _ in 0..bytes_after(first).ok_or_else(|| invalid("a length is invalid"))? {
         length = length << 8 | u64::from(from.read_u8().await?);
     }
     Ok(length)

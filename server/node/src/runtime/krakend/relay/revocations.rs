@@ -107,9 +107,9 @@ impl Revocations {
         }
         if let Some(error) = refused {
             // Of another size: its sender sends a fitting one.
-            tracing::warn!(target: "gateway", "the new gateway's auth/revoker does not take all revoked tokens of the old one: {error}");
+            tracing::warn!(target: "gateway", "cannot copy all revoked tokens to the new gateway's auth/revoker: {error}");
         }
-        tracing::info!(target: "gateway", tokens = tokens.len(), filters = filters.len(), "the new gateway knows what is revoked");
+        tracing::info!(target: "gateway", tokens = tokens.len(), filters = filters.len(), "copied the revoked tokens to the new gateway");
         Ok(())
     }
 

@@ -238,7 +238,7 @@ async fn ask(
             }
         }
         if began.elapsed() > PATIENCE {
-            return Err("the gateway is starting again".into());
+            return Err("the gateway is restarting".into());
         }
         tokio::time::sleep(RETRY).await;
     }
