@@ -2,7 +2,6 @@ use std::path::Path;
 
 use anyhow::Context;
 use http::Method;
-use krakend_api as api;
 use serde::Serialize;
 
 use super::{

@@ -107,3 +107,5 @@ pub const DEGRADED: u8 = 2;
 pub const REFUSED: u8 = 3;
 /// `config wait`: not all nodes have it within the time.
 pub const LATE: u8 = 4;
+/// The command line is wrong.
+pub const WRONG_USE: u8 = 2;

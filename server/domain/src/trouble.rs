@@ -50,7 +50,7 @@ impl TroubleWatch {
         now: Millis,
     ) -> Vec<Command> {
         let known = &state.troubles;
-        let begun = present.keys().filter(|it| !known.contains(it));
+        let begun = present.keys().filter(|it| !known.contains(*it));
         let begun = begun.take(MAX_TROUBLES.saturating_sub(known.len()));
         let ended = known.iter().filter(|it| !present.contains_key(it));
         let since = |it: &Trouble| {

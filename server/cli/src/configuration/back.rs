@@ -4,11 +4,10 @@ use anyhow::Context;
 use krakend_api as api;
 
 use crate::{
-    WRONG_USE,
     client::ApiClient,
     commands::encode,
     members::{all_fleets, is_one_of},
-    output::Ended,
+    output::{Ended, WRONG_USE},
     tables,
 };
 

@@ -14,13 +14,11 @@ use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 use clap::{
     CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
 };
-use krakend_cli::{Client, client::ApiClient, finish, license};
+use krakend_cli::{Client, client::ApiClient, finish, license, output::WRONG_USE};
 use krakend_log::console;
 
 use crate::settings::Partial;
 use snapshot::Snapshot;
-
-const WRONG_USE: u8 = 2;
 
 const EXAMPLES: &str = "Examples:
   krakend-cluster-manager                                      run a manager

@@ -21,7 +21,7 @@ use krakend_domain::{
     Command, LifeCycleSettings, ManagerRecord, RELEASED_LEVEL, TokenRecord, plan_life_cycle,
 };
 use krakend_gossip::{Gossip, Hint, LeaderHint};
-use krakend_raft::{GroupHandle, Leadership, ProposeError, Proposed, supported_level};
+use krakend_raft::{GroupHandle, Leadership, ProposeError, supported_level};
 use sha2::Digest as _;
 use tokio_util::sync::CancellationToken;
 

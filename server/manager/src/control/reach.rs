@@ -30,7 +30,7 @@ pub async fn stay_reachable(control: Arc<Control>) -> anyhow::Result<()> {
             let addresses = addresses(&control);
             control.group.announce(&addresses).await;
         }
-        match left_out(&control, &control.group.stale()) {
+        match left_out(&control.group, &control.gossip, &control.group.stale()) {
             Some(reason) => {
                 left_out_for += 1;
                 if left_out_for == SURE {

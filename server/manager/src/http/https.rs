@@ -68,7 +68,7 @@ struct Material {
 ///
 /// # Errors
 /// The files cannot be read or used: settings that are wrong.
-pub fn certificates(api: &Api) -> anyhow::Result<Arc<Certificates>> {
+pub fn certificates(api: &Arc<Api>) -> anyhow::Result<Arc<Certificates>> {
     let material = read(api)?;
     let config = configure(&material).map_err(|error| WrongSettings(error.to_string()))?;
     let certificates = Arc::new(Certificates {
@@ -80,7 +80,7 @@ pub fn certificates(api: &Api) -> anyhow::Result<Arc<Certificates>> {
 
 /// A thread's connections after their handshakes.
 pub(super) fn start(
-    api: &Api,
+    api: &Arc<Api>,
     (dealt, guests): (Dealt, Guests),
     certificates: Arc<Certificates>,
 ) -> mpsc::Receiver<Arrived> {

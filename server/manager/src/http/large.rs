@@ -83,11 +83,11 @@ pub async fn discard(api: &Api, upload: Option<Uuid>) {
     let Some(place) = api.shared.discards.enter() else {
         return;
     };
-    let api = api.clone();
+    let group = api.group.clone();
     tokio::spawn(async move {
         let _place = place;
         let deadline = Instant::now() + DISCARD_WITHIN;
-        let dropped = api.group.propose(Command::DropStaged { upload }, deadline);
+        let dropped = group.propose(Command::DropStaged { upload }, deadline);
         if let Err(error) = dropped.await {
             tracing::debug!("the pieces of a document stay until they run out: {error}");
         }

@@ -299,7 +299,7 @@ fn successor(members: Vec<MemberStatus>, leader: Option<Uuid>) -> Result<MemberS
 /// Changes the group, then writes the entry that tells of it and keeps the answer for the caller's key. Not in the caller's
 /// task: one that hangs up must not come between the two. `None` where the second was not written; the first is done.
 async fn record(
-    api: &Api,
+    api: &Arc<Api>,
     asked: Asked,
     member: Member,
     change: ManagerChange,
@@ -338,7 +338,7 @@ async fn record(
 }
 
 async fn carry_out(
-    api: &Api,
+    api: &Arc<Api>,
     id: Uuid,
     change: ManagerChange,
     until: Instant,

@@ -9,7 +9,6 @@ use uuid::Uuid;
 use super::Measure;
 use crate::{
     clock::{self, rfc3339},
-    licensing,
     trust::missing_text,
 };
 

@@ -1,19 +1,13 @@
 //! Asks a node something over its session, which is with the leader: any other manager relays.
 
-use std::{
-    sync::{Arc, Weak},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use krakend_domain::{ManagerId, NodeId, NodeState};
+use krakend_domain::{NodeId, NodeState};
 use krakend_proto::node::{Answer, Question, question::Question as Asks};
-use krakend_raft::RelayError;
 use prost::Message;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
-use uuid::Uuid;
 
-use super::{NodePort, candidates, questions::Asked};
+use super::{NodePort, questions::Asked};
 use crate::relay::{AskNodeError, ON_THE_WAY, Relayed, RelayedAnswer, unreadable};
 
 /// A node that counts as active finds the leader within so long.

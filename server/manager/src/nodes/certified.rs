@@ -12,7 +12,7 @@ use krakend_proto::{
 use krakend_raft::ProposeError;
 use tonic::{Request, Status};
 
-use super::{NodePort, find};
+use super::{FIND_WITHIN, NodePort, find};
 use crate::{
     clock,
     propose::propose,
@@ -172,7 +172,7 @@ pub async fn renew(
     let node_id = certified.node_id;
     let fleet = |state: &ClusterState| state.node(node_id).map(|node| node.fleet.clone());
     let known = match certified.expired {
-        true => find(port, fleet).await?,
+        true => find(port, FIND_WITHIN, fleet).await?,
         false => port.group.look(fleet),
     };
     if certified.expired && known.is_none() {

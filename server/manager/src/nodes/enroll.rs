@@ -13,7 +13,7 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::{
-    NodePort,
+    FIND_WITHIN, NodePort,
     certified::{issue, lease_keys},
     find,
 };
@@ -128,7 +128,7 @@ async fn known(
     let limits = &port.joining;
     let allowed = limits.look(peer, None, Instant::now());
     allowed.map_err(|limit| Status::unavailable(limit.detail))?;
-    let found = super::find(port, LET_IN_WITHIN, look).await;
+    let found = find(port, LET_IN_WITHIN, look).await;
     if !matches!(found, Ok(None)) {
         let id = matches!(found, Ok(Some(()))).then_some(id);
         limits.take_back(peer, id, Instant::now());
@@ -211,7 +211,11 @@ async fn choose_id(port: &NodePort, wanted: &[u8]) -> Result<NodeId, Status> {
     let Some(wanted) = Uuid::from_slice(wanted).ok().map(NodeId) else {
         return Ok(NodeId(Uuid::new_v4()));
     };
-    match find(port, |state| state.node(wanted).map(|node| node.state)).await? {
+    match find(port, FIND_WITHIN, |state| {
+        state.node(wanted).map(|node| node.state)
+    })
+    .await?
+    {
         Some(NodeState::Down | NodeState::Removed) => Ok(wanted),
         // A new id would take a second seat.
         Some(_) => Err(Status::unavailable(format!(

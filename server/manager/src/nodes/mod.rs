@@ -41,7 +41,7 @@ use certified::Unfit;
 
 pub use ask::{answer_relayed, ask_node};
 pub use candidates::{answer as answer_candidate, heard};
-pub use sessions::{SessionInfo, Sessions, Twins};
+pub use sessions::{Sessions, Twins};
 
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 const CHUNK_BYTES: usize = 256 << 10;

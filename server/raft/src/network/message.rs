@@ -1,6 +1,6 @@
 //! What is said besides Raft's own messages.
 
-use krakend_domain::{Applied, Command, Rejected};
+use krakend_domain::Command;
 use krakend_storage::GrantMember;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

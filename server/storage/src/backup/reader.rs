@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::{CLOSING, FIXED_HEAD_BYTES, FORMAT, MAGIC, MAX_META_BYTES, TAIL_BYTES};
 use crate::{
     FileError,
-    pairs::{MAX_FIELD_BYTES, Pair, Pairs},
+    pairs::{Pair, Pairs},
 };
 
 const PIECE_BYTES: usize = 64 * 1024;
