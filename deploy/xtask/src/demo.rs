@@ -57,13 +57,7 @@ None => krakend::installed(),
 };
     let gateway = krakend.as_ref().map_or("embedded", |_| "krakend");
     step("[2/4] building the dashboard and the node");
-    // Side by side, because the dashboard's last minutes keep only one core busy.
-    let dashboard = std::thread::spawn(|| web::run(&web::WebArgs::default()));
-    let others = compile(&["krakend-node", "scenario"]);
-    dashboard
-        .join()
-        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    others?;
+    web::beside(|| compile(&["krakend-node", "scenario"]))?;
     step("[3/4] building the manager");
     compile(&[MANAGER])?;
     step("[4/4] starting");

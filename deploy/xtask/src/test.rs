@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use crate::web::WebArgs;
 use crate::{debian::PROMETHEUS, krakend, nextest, run, setup, web};
 
 /// Runs everything; stops at the first stage that fails.
@@ -43,8 +42,12 @@ fn stages(skips: &Path) -> Result<()> {
     let stages: [(&str, &dyn Fn() -> Result<()>); 5] = [
         ("what is needed", &|| setup::ensure(run::is_ci())),
         ("format", &|| run::cargo(&["fmt", "--all", "--check"])),
-        ("dashboard", &|| web::run(&WebArgs::default())),
-        ("programs and tests, with the linter", &build),
+        ("dashboard and gateway", &|| {
+            web::beside(|| build("--test=gateway"))
+        }),
+        ("programs and tests, with the linter", &|| {
+            build("--all-targets")
+        }),
         ("tests", &|| tests(skips)),
     ];
     for (index, (name, stage)) in stages.iter().enumerate() {
@@ -61,10 +64,10 @@ fn stages(skips: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Everything at once: another choice of packages would build dependencies again with other features.
-fn build() -> Result<()> {
+/// Always of the whole workspace: another choice of packages would build dependencies again with other features.
+fn build(targets: &str) -> Result<()> {
     let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked", "--workspace", "--all-targets"]);
+    cargo.args(["build", "--locked", "--workspace", targets]);
     run::run(linted(&mut cargo))
 }
 

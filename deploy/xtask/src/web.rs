@@ -36,6 +36,19 @@ pub fn run(args: &WebArgs) -> Result<()> {
     report(&dist, args.json)
 }
 
+/// Builds the dashboard and something else at once, because the dashboard keeps only one core busy for minutes.
+///
+/// # Errors
+/// Either fails.
+pub fn beside(other: impl FnOnce() -> Result<()>) -> Result<()> {
+    let dashboard = std::thread::spawn(|| run(&WebArgs::default()));
+    let other = other();
+    let built = dashboard.join();
+    built
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        .and(other)
+}
+
 /// Prints sizes, and fails above the limit.
 fn report(dist: &Path, json: bool) -> Result<()> {
     let manifest = krakend_web_build::read_manifest(dist)?;
