@@ -174,6 +174,6 @@ mod tests {
             "2 endpoints of fleet default will be removed, with these requests in the last day:\n- GET /orders: 1234\n- GET /old: none"
         );
         let unknown = text("default", &lost(&diff, None), false);
-        assert!(unknown.ends_with("not known):\n- GET /old\n- GET /orders"));
+        assert!(unknown.ends_with("unavailable):\n- GET /old\n- GET /orders"));
     }
 }

@@ -79,7 +79,7 @@ fn the_order_of_backends_counts_and_that_of_endpoints_and_keys_does_not() {
     let turned = document(json!([a(json!([y, x])), other]));
     assert_eq!(
         lines(&old, &turned),
-        ["endpoint GET /a: backends in another order: [/y, /x]"]
+        ["endpoint GET /a: backends reordered: [/y, /x]"]
     );
 }
 

@@ -315,7 +315,7 @@ mod tests {
         assert_eq!(kind, "endpoints-gone");
         assert_eq!(
             message,
-            "fleet default: 100 % of 1,200 requests are for endpoints that are gone, most for GET /a; it began with v8, and `krakend-cluster-manager config rollback 7` goes back"
+            "fleet default: 100 % of 1,200 requests are for endpoints that are gone, most for GET /a; it began with v8; undo it with `krakend-cluster-manager config rollback 7`"
         );
         let (_, message) = said("edge", Some(8), gone());
         assert!(

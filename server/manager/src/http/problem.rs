@@ -251,7 +251,7 @@ mod tests {
         for (from_below, told) in [
             (
                 "Invalid URL: Cannot parse value at index 1 with value `zz` to a `u64`",
-                "\"zz\" in the path is no whole number",
+                "\"zz\" in the path is not a valid whole number",
             ),
             (
                 "Invalid URL: Cannot parse `id` with value `ci`: UUID parsing failed: invalid character",
@@ -259,7 +259,7 @@ mod tests {
             ),
             (
                 "Failed to deserialize query string: limit: invalid digit found in string",
-                "the query is wrong: limit: no whole number",
+                "invalid query: limit: no whole number",
             ),
             (
                 "Failed to buffer the request body: data was not received within the designated timeout",
