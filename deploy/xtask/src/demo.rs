@@ -9,7 +9,6 @@ use anyhow::{Context, Result, bail};
 
 use crate::{build, krakend, run, setup, web};
 
-const PROFILE: &str = "demo";
 const MANAGER: &str = "krakend-cluster-manager";
 
 /// What `cargo xtask demo` was asked for.
@@ -42,10 +41,10 @@ enum Gateway {
 pub fn run(args: &DemoArgs) -> Result<()> {
     let started = Instant::now();
     let step = |text| eprintln!("{text} ({} s so far)", started.elapsed().as_secs());
-    let bin_dir = build::bin_dir()?.with_file_name(PROFILE);
+    let bin_dir = build::bin_dir()?;
     if !bin_dir.join(MANAGER).exists() {
         eprintln!(
-            "The first run builds everything: about 10 minutes on two cores. Later runs start in seconds."
+            "The first run builds everything: allow up to 20 minutes on two cores. Later runs start in seconds."
         );
     }
     step("[1/4] checking the tools");
@@ -88,7 +87,7 @@ None => krakend::installed(),
 /// Always of the same packages: another choice would build dependencies again with other features.
 fn compile(programs: &[&str]) -> Result<()> {
     let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked", "--profile", PROFILE]);
+    cargo.args(["build", "--locked"]);
     for package in [MANAGER, "krakend-node", "jepsen-like-tests"] {
         cargo.args(["--package", package]);
     }
