@@ -9,6 +9,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::{build, krakend, run, setup, web};
 
+const NO_KRAKEND: &str =
+    "found neither krakend nor Go to build it: install one of them, or use --gateway embedded";
 const MANAGER: &str = "krakend-cluster-manager";
 
 /// What `cargo xtask demo` was asked for.
@@ -50,10 +52,10 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     step("[1/4] checking the tools");
     setup::for_demo(args.once)?;
     let krakend = match args.gateway {
-Some(Gateway::Krakend) => Some(krakend::ensure()?.context("found neither krakend nor Go to build it: install one of them, or use --gateway embedded")?),
-Some(Gateway::Embedded) => None,
-None => krakend::installed(),
-};
+        Some(Gateway::Krakend) => Some(krakend::ensure()?.context(NO_KRAKEND)?),
+        Some(Gateway::Embedded) => None,
+        None => krakend::installed(),
+    };
     let gateway = krakend.as_ref().map_or("embedded", |_| "krakend");
     step("[2/4] building the dashboard and the node");
     web::beside(|| compile(&["krakend-node", "scenario"]))?;
