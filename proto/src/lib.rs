@@ -23,4 +23,4 @@ pub mod tls;
 
 pub use convert::{FieldError, digest_from, uuid_from};
 pub use lease::{LeaseClaims, LeaseError};
-pub use sample::{SampleError, decode_sample, encode_sample};
+pub use sample::{SampleError, decode_sample, decode_served_sample, encode_sample, encode_served_sample};

@@ -26,14 +26,29 @@ pub fn encode_sample(sample: &Sample) -> Vec<u8> {
     out
 }
 
+/// As [`encode_sample`], with the generation of the one order that served from the sample's start to its end. Managers of the
+/// first release do not read so far.
+pub fn encode_served_sample(sample: &Sample, generation: u64) -> Vec<u8> {
+    let mut out = encode_sample(sample);
+    out.extend(generation.to_le_bytes());
+    out
+}
+
 /// Reads what [`encode_sample`] wrote.
 pub fn decode_sample(bytes: &[u8]) -> Result<Sample, SampleError> {
+    decode_served_sample(bytes).map(|(sample, _)| sample)
+}
+
+/// The sample, and the generation that served where it names one.
+pub fn decode_served_sample(bytes: &[u8]) -> Result<(Sample, Option<u64>), SampleError> {
     if bytes.len() > MAX_SAMPLE_BYTES {
         return Err(SampleError::TooLong(bytes.len()));
     }
     match bytes.split_first() {
         Some((&FORMAT, rest)) => {
-            postcard::from_bytes(rest).map_err(|error| SampleError::Malformed(error.to_string()))
+            let (sample, rest) = postcard::take_from_bytes(rest)
+                .map_err(|error| SampleError::Malformed(error.to_string()))?;
+            Ok((sample, rest.first_chunk().copied().map(u64::from_le_bytes)))
         }
         Some((&other, _)) => Err(SampleError::Newer(other)),
         None => Err(SampleError::Malformed("it is empty".into())),

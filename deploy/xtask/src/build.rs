@@ -19,7 +19,7 @@ pub const PACKAGES: [&str; 4] = [
 /// What `cargo xtask build` was asked for.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct BuildArgs {
-    /// For speed, into target/release; ends with the scenario of `demo --once` on what was built
+    /// For speed, with LTO, into target/dist; ends with the scenario of `demo --once` on what was built
     #[arg(long)]
     release: bool,
 }
@@ -45,7 +45,7 @@ pub fn run(args: &BuildArgs) -> Result<()> {
 /// The build fails.
 pub fn optimised(packages: &[&str]) -> Result<()> {
     let mut cargo = run::cargo_command();
-    cargo.args(["build", "--locked", "--release", "--bins"]);
+    cargo.args(["build", "--locked", "--profile", "dist", "--bins"]);
     for package in packages {
         cargo.args(["--package", package]);
     }
@@ -59,7 +59,7 @@ pub fn optimised(packages: &[&str]) -> Result<()> {
 pub fn optimised_dir() -> Result<PathBuf> {
     let debug = bin_dir()?;
     let target = debug.parent().context("the programs have no directory")?;
-    Ok(target.join("release"))
+    Ok(target.join("dist"))
 }
 
 /// The tests run what is built without optimisation, and a compiler has been seen to optimise a condition away: so

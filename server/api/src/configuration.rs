@@ -18,6 +18,10 @@ pub struct Published {
     /// The newest version has this content already, so there is no other. Absent where a version was published.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchanged: bool,
+    /// Id of the staged rollout that brings it to the nodes. Absent where it goes to all at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub rollout: Option<u64>,
 }
 
 /// One thing that a check of a configuration found.
@@ -68,6 +72,9 @@ pub struct VersionSummary {
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(required))]
     pub pruned: bool,
+    /// Where its newest staged rollout stands; absent where it went to all nodes at once.
+    #[serde(default)]
+    pub rollout_phase: Option<crate::RolloutPhase>,
 }
 
 /// One immutable version with its document as it was published.

@@ -59,6 +59,16 @@ pub enum EventKind {
     AlarmCleared,
     ManagerUnreachable,
     ManagerReachable,
+    RolloutStarted,
+    RolloutAdvanced,
+    RolloutPaused,
+    RolloutResumed,
+    RolloutHalted,
+    RolloutRolledBack,
+    RolloutCompleted,
+    PolicyChanged,
+    FleetFrozen,
+    FleetUnfrozen,
     /// Written by a newer manager; `message` still says what happened.
     #[serde(other)]
     Other,

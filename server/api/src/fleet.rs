@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use crate::GatewayKind;
+use crate::{Freeze, GatewayKind, RolloutSummary};
 
 /// A named set of nodes that share one configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,17 @@ pub struct Fleet {
     /// Whether the newest version is known to serve well, so that there is no need to go back.
     #[serde(default)]
     pub serves_well: bool,
+    /// The last completed version, which nodes get when they join. It is older than `version` during a staged rollout, and after one failed.
+    #[serde(default)]
+    pub completed_version: Option<u64>,
+    /// Whether its rollouts are staged.
+    #[serde(default)]
+    pub has_policy: bool,
+    #[serde(default)]
+    pub freeze: Option<Freeze>,
+    /// Its newest staged rollout, unless a version went to all nodes at once since.
+    #[serde(default)]
+    pub rollout: Option<RolloutSummary>,
 }
 
 /// Answer of `GET /v1/fleets`, by name.

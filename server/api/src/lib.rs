@@ -17,10 +17,12 @@ mod license;
 mod manager;
 mod measurements;
 mod node;
+mod policy;
 mod problem;
 mod rollout;
 mod secret;
 mod session;
+mod staged;
 mod statistics;
 mod token;
 
@@ -45,10 +47,19 @@ pub use node::{
     FormerNode, GatewayKind, LogLevel, ManagerLog, Node, NodeGossip, NodeList, NodeLog,
     NodeLogLine, NodeMove, NodeRestart, NodeState,
 };
+pub use policy::{
+    FleetPolicy, Freeze, FreezeRequest, OnFailure, RolloutPolicy, RolloutPreview, RolloutRules,
+    WhenQuiet,
+};
 pub use problem::{PROBLEM_CONTENT_TYPE, Problem};
 pub use rollout::{NodeRollout, NodeRolloutState, Rollout, RolloutState};
 pub use secret::{ManagerSecrets, Secret, SecretInUse, SecretStatus};
 pub use session::{LoginRequest, Role, Session};
+pub use staged::{
+    ComparedEndpoint, ComparedSide, Comparison, RolloutAction, RolloutBatch, RolloutChange,
+    RolloutList, RolloutNode, RolloutPhase, RolloutReason, RolloutRequest, RolloutStep,
+    RolloutSummary, StagedRollout,
+};
 pub use statistics::{
     BackendPoint, BackendTotals, EndpointSeries, EndpointTotals, ErrorTotals, Latency, NodeTotals,
     ProcessPoint, SeriesPoint, Statistics, StatisticsDetail, StatisticsPoint, Totals,

@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Life cycle of a node, as the leader wrote it.
@@ -44,6 +46,10 @@ pub struct Node {
     pub gateway_version: String,
     pub version: String,
     pub joined_at: String,
+    /// From the node's settings.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// What this node is to serve. During a staged rollout it differs from node to node.
     pub desired_version: Option<u64>,
     pub applied_version: Option<u64>,
     pub applied_digest: Option<String>,

@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use crate::{NodeState, RolloutProgress};
+use crate::{NodeState, RolloutProgress, RolloutSummary};
 
 /// Answer of `GET /v1/fleets/{fleet}/rollout?version=&wait=`: how far the nodes that hold a seat are with a version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +16,9 @@ pub struct Rollout {
     pub progress: RolloutProgress,
     /// Nodes that are active or unreachable, refusals first, then those that are awaited.
     pub nodes: Vec<NodeRollout>,
+    /// The newest staged rollout of this version; absent where it went to all nodes at once.
+    #[serde(default)]
+    pub staged: Option<RolloutSummary>,
 }
 
 /// Where a rollout stands.
@@ -25,9 +28,9 @@ pub struct Rollout {
 pub enum RolloutState {
     /// All nodes have applied it; also where the fleet has none.
     Complete,
-    /// Some nodes are awaited.
+    /// Some nodes are awaited, or a staged rollout is under way.
     InProgress,
-    /// Nobody is awaited any more, and some have refused it.
+    /// Nobody is awaited any more, and some have refused it; or its staged rollout failed.
     Refused,
 }
 

@@ -1,0 +1,223 @@
+use serde::{Deserialize, Serialize};
+
+use crate::{GatewayKind, NodeState, RolloutRules};
+
+/// A staged rollout in short.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RolloutSummary {
+    pub id: u64,
+    pub fleet: String,
+    pub change: RolloutChange,
+    /// The version that its nodes serve afterwards.
+    pub version: u64,
+    /// The last completed version when it began: where going back leads.
+    pub from_version: u64,
+    /// The gateway that it changes to.
+    pub gateway: Option<GatewayKind>,
+    pub author: String,
+    pub phase: RolloutPhase,
+    /// One sentence for people: what it does, or why it stands still or failed.
+    pub message: String,
+    /// Why it paused, halted or went back, or what was found while it was watched.
+    pub reason: Option<RolloutReason>,
+    pub started_at: String,
+    pub ended_at: Option<String>,
+    /// A completed rollout is watched until then.
+    pub watched_until: Option<String>,
+    /// Nodes that take part, and those of them that have the change.
+    pub nodes: u32,
+    pub nodes_switched: u32,
+    /// What can be done to it at the moment.
+    pub actions: Vec<RolloutAction>,
+}
+
+/// A staged rollout with its batches.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct StagedRollout {
+    #[serde(flatten)]
+    pub summary: RolloutSummary,
+    pub rules: RolloutRules,
+    /// Why canary and freeze were skipped, if they were.
+    pub urgent: Option<String>,
+    /// Position of the batch at work, from 0.
+    pub batch: u32,
+    /// When the present verification window ends.
+    pub verifying_until: Option<String>,
+    pub batches: Vec<RolloutBatch>,
+}
+
+/// Newest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RolloutList {
+    pub rollouts: Vec<RolloutSummary>,
+    /// Pass as `cursor` for the next page; absent on the last.
+    pub next_cursor: Option<String>,
+}
+
+/// What a rollout brings to the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutChange {
+    Version,
+    Restart,
+    Gateway,
+}
+
+/// Where a staged rollout stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutPhase {
+    /// Every node checks the change; none has switched.
+    Pending,
+    /// The canary switches.
+    Canary,
+    /// A batch switches.
+    Rolling,
+    /// New nodes are compared with old ones.
+    Verifying,
+    AwaitingApproval,
+    /// By a person, or because old nodes fail as well.
+    Paused,
+    /// It failed, and the nodes stay as they are until somebody resumes or aborts it.
+    Halted,
+    RollingBack,
+    RolledBack,
+    Complete,
+    /// Another publication took its place.
+    Superseded,
+}
+
+impl RolloutPhase {
+    /// Whether nothing more happens to the nodes.
+    pub fn is_over(self) -> bool {
+        matches!(self, Self::RolledBack | Self::Complete | Self::Superseded)
+    }
+}
+
+/// What people can do to a rollout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutAction {
+    Pause,
+    /// Goes on after a pause or a halt, and accepts the finding that caused it.
+    Resume,
+    /// Goes on after the canary, or without waiting for more traffic.
+    Approve,
+    /// Returns the switched nodes to what they had; also while a completed rollout is watched.
+    Abort,
+    /// Allows failed content again, and rolls it out anew if it is the newest version.
+    Retry,
+}
+
+/// Why a rollout did not simply go on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RolloutReason {
+    /// Stable: `not-prepared`, `refused`, `late`, `lost`, `errors`, `client-errors`, `rejections-gone`, `slow`, `restarts`,
+    /// `memory`, `no-traffic`, `no-statistics`, `backend`, `paused`, `aborted`.
+    pub kind: String,
+    pub message: String,
+    /// Name of the node that it is about.
+    pub node: Option<String>,
+}
+
+/// Nodes that switch in one step.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RolloutBatch {
+    pub nodes: Vec<RolloutNode>,
+    /// It passed, and the rollout went on.
+    pub passed: bool,
+    /// The newest comparison of this step; for the last batch, that of the hour after it.
+    pub comparison: Option<Comparison>,
+}
+
+/// One node in a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct RolloutNode {
+    pub id: String,
+    pub name: String,
+    pub node_state: NodeState,
+    pub step: RolloutStep,
+    /// When it was told to switch.
+    pub ordered_at: Option<String>,
+    /// From then until it served.
+    pub took_ms: Option<u64>,
+    /// The gateway's own words.
+    pub refusal: Option<String>,
+}
+
+/// How far one node is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutStep {
+    Pending,
+    /// Its turn has not come, or has to wait, and it is unreachable.
+    Held,
+    Applying,
+    Applied,
+    Refused,
+    /// It went away. It gets the last completed version when it is back.
+    LeftOut,
+    RollingBack,
+    RolledBack,
+}
+
+/// Switched nodes against the others, over the same time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Comparison {
+    pub since: String,
+    pub until: String,
+    /// No old node is left, so `old` is the fleet itself in the minutes before the rollout.
+    pub against_before: bool,
+    /// Whether there are too few requests to judge by.
+    pub quiet: bool,
+    pub new: ComparedSide,
+    pub old: ComparedSide,
+    /// The endpoint that a finding is about, then the busiest.
+    pub endpoints: Vec<ComparedEndpoint>,
+}
+
+/// The answers of one side.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ComparedSide {
+    pub requests: u64,
+    /// 5xx.
+    pub errors: u64,
+    /// 4xx.
+    pub client_errors: u64,
+    /// 401, 403 and 429.
+    pub rejections: u64,
+    /// Absent during the first 30 seconds.
+    pub p99_ms: Option<f64>,
+}
+
+/// One endpoint on both sides.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ComparedEndpoint {
+    pub method: String,
+    pub endpoint: String,
+    pub new: ComparedSide,
+    pub old: ComparedSide,
+}
+
+/// Body of `POST /v1/fleets/{fleet}/rollouts`: a rollout that publishes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RolloutRequest {
+    /// Change every node to this gateway. Without it, every gateway is restarted.
+    #[serde(default)]
+    pub gateway: Option<GatewayKind>,
+}
