@@ -23,4 +23,6 @@ pub mod tls;
 
 pub use convert::{FieldError, digest_from, uuid_from};
 pub use lease::{LeaseClaims, LeaseError};
-pub use sample::{SampleError, decode_sample, decode_served_sample, encode_sample, encode_served_sample};
+pub use sample::{
+    SampleError, decode_sample, decode_served_sample, encode_sample, encode_served_sample,
+};

@@ -3,10 +3,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    AuditActor, BackupReport, Chunk, Digest, FileDrift, FleetName, GatewayKind, GossipKeyId,
-    GossipKeyRecord, JoinTokenRecord, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
-    NodeCertificate, NodeId, NodeState, RELEASED_LEVEL, Sample, SampleStream, SecretId,
-    TROUBLE_LEVEL, TokenId, TokenRecord, TokenScope, Trouble,
+    Action, AuditActor, BackupReport, Chunk, Digest, FileDrift, FleetName, GatewayKind,
+    GossipKeyId, GossipKeyRecord, How, JoinTokenRecord, Labels, LicenseRecord, ManagerChange,
+    ManagerId, Millis, NewEpoch, NodeCertificate, NodeId, NodeState, Policy, RELEASED_LEVEL,
+    ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step, TROUBLE_LEVEL, TokenId, TokenRecord,
+    TokenScope, Trouble,
 };
 
 /// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
@@ -277,6 +278,50 @@ pub enum Command {
         trouble: Trouble,
         message: Option<String>,
     },
+    /// A publication whose author says how it is to be rolled out. With `upload` its body is in staged pieces.
+    PublishWith {
+        publication: Publication,
+        upload: Option<Uuid>,
+        how: Box<How>,
+    },
+    /// `None` removes it.
+    SetPolicy {
+        fleet: FleetName,
+        policy: Option<Policy>,
+        by: String,
+    },
+    /// `None` ends the freeze.
+    SetFreeze {
+        fleet: FleetName,
+        reason: Option<String>,
+        by: String,
+    },
+    /// Changes a fleet's nodes to this gateway, or restarts their gateways.
+    BeginRollout {
+        fleet: FleetName,
+        gateway: Option<GatewayKind>,
+        how: Box<How>,
+        by: String,
+    },
+    /// What a person or a pipeline wants of a rollout.
+    SteerRollout {
+        fleet: FleetName,
+        id: u64,
+        action: Action,
+        by: String,
+        attended: bool,
+    },
+    /// The planner's next step, if the rollout is still at this revision.
+    AdvanceRollout {
+        fleet: FleetName,
+        id: u64,
+        revision: u64,
+        step: Box<Step>,
+    },
+    SetLabels {
+        node_id: NodeId,
+        labels: Labels,
+    },
 }
 
 impl Command {
@@ -285,6 +330,13 @@ impl Command {
         match self {
             Self::DeclareFleet { .. } => 11,
             Self::ReportTrouble { .. } => TROUBLE_LEVEL,
+            Self::PublishWith { .. }
+            | Self::SetPolicy { .. }
+            | Self::SetFreeze { .. }
+            | Self::BeginRollout { .. }
+            | Self::SteerRollout { .. }
+            | Self::AdvanceRollout { .. }
+            | Self::SetLabels { .. } => ROLLOUT_LEVEL,
             Self::ConfirmClock { .. }
             | Self::ResetClock { .. }
             | Self::ReportClock { .. }
@@ -323,6 +375,16 @@ impl Command {
                 command.sets_clock()
             }
             _ => false,
+        }
+    }
+
+    /// What it publishes, in whichever form.
+    pub fn publication(&self) -> Option<&Publication> {
+        match self.plain() {
+            Self::Publish(publication)
+            | Self::PublishStaged { publication, .. }
+            | Self::PublishWith { publication, .. } => Some(publication),
+            _ => None,
         }
     }
 

@@ -20,6 +20,7 @@ mod node;
 mod operation;
 mod outcome;
 mod record;
+mod rollout;
 mod secret;
 mod series;
 mod sketch;
@@ -60,6 +61,12 @@ pub use node::{
 pub use operation::{DrainOrder, Draining, FileDrift};
 pub use outcome::{Applied, Outcome, Rejected};
 pub use record::{RecordError, RecordKey};
+pub use rollout::{
+    Action, Amount, Batch, Batches, Canary, Change, ComparedEndpoint, Comparison, Culprit,
+    Evidence, Figures, Freeze, How, Judgement, Labels, Member, NodeOrder, OnFailure, Phase, Plan,
+    Policy, PolicyError, ROLLOUT_LEVEL, Reason, Rollout, Rules, Seen, Share, Step, Subject,
+    Verdict, WATCH_MS, WhenQuiet, is_label_key, next_step, plan_batches,
+};
 pub use secret::{
     CertificateLife, Dependents, NodeCertificate, SecretHolder, SecretId, SecretRecord, SecretStep,
     next_secret_step, voters_without,

@@ -29,6 +29,13 @@ impl GatewayKind {
         }
     }
 
+    pub(crate) fn other(self) -> Self {
+        match self {
+            Self::Krakend => Self::Embedded,
+            Self::Embedded => Self::Krakend,
+        }
+    }
+
     /// Whether it counts which calls of backends ran out of time: KrakenD's own figures tell of errors alone.
     pub fn counts_timeouts(self) -> bool {
         self == Self::Embedded
@@ -132,6 +139,12 @@ pub struct NodeRecord {
 impl NodeRecord {
     /// A stream is one run of the node program. A node resends older ones only until they are acknowledged, oldest first.
     pub const MAX_STREAMS: usize = 64;
+
+    /// Whether it serves this version by that order (epoch, generation) or a later one.
+    pub fn serves(&self, number: u64, order: (u64, u64)) -> bool {
+        let applied = self.applied.as_ref();
+        applied.is_some_and(|it| it.number == number && (it.epoch, it.generation) >= order)
+    }
 
     /// Its gateway's refusal of this version. What it said of another one is no answer to this.
     pub fn refusal_of(&self, number: u64) -> Option<&Refusal> {

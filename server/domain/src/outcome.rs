@@ -61,6 +61,16 @@ pub enum Applied {
         from_ms: Millis,
         to_ms: Millis,
     },
+    /// Published, and on its way in a staged rollout.
+    RollingOut {
+        number: u64,
+        digest: Digest,
+        rollout: u64,
+    },
+    /// The rollout that was begun or steered.
+    Rollout {
+        id: u64,
+    },
 }
 
 /// An answer that the caller can act on. The state is as before.
@@ -150,6 +160,27 @@ pub enum Rejected {
     DefaultFleet,
     #[error("{} has a newer lease: the goodbye belongs to an earlier session", .0.krakend())]
     LeaseReplaced(NodeId),
+    #[error("{by} froze fleet {fleet}{}: wait for `krakend-cluster-manager fleets unfreeze`, or use `--now --reason TEXT` if it cannot wait", if .reason.is_empty() { String::new() } else { format!(" ({})", .reason) })]
+    Frozen {
+        fleet: FleetName,
+        by: String,
+        reason: String,
+    },
+    #[error(
+        "this content failed as v{version}: {reason}. Fix it, or allow it again with `{retry}`"
+    )]
+    FailedContent {
+        version: u64,
+        reason: String,
+        /// The command line.
+        retry: String,
+    },
+    #[error(
+        "there is no rollout {0}: `krakend-cluster-manager rollout list` shows those that are kept"
+    )]
+    NoSuchRollout(u64),
+    #[error("{0}")]
+    RolloutState(String),
 }
 
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {

@@ -67,6 +67,13 @@ pub enum RecordKey {
     /// Which gateway a fleet is meant for, from feature level 11 on.
     FleetGateway(FleetName),
     Troubles,
+    /// How a fleet's rollouts go.
+    Policy(FleetName),
+    Freeze(FleetName),
+    /// What each node of a fleet is to serve, once it has had a staged rollout.
+    Orders(FleetName),
+    Rollout(FleetName, u64),
+    Labels(NodeId),
 }
 
 /// A persisted record that cannot be read.

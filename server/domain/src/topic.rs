@@ -45,8 +45,14 @@ impl Topic {
             | RecordKey::Drain(_)
             | RecordKey::NodeMove(_)
             | RecordKey::FormerNode(_)
+            | RecordKey::Labels(_)
             | RecordKey::Drift(_) => Some(Self::Nodes),
-            RecordKey::Fleet(_) | RecordKey::FleetGateway(_) => Some(Self::Fleets),
+            RecordKey::Fleet(_)
+            | RecordKey::FleetGateway(_)
+            | RecordKey::Policy(_)
+            | RecordKey::Freeze(_)
+            | RecordKey::Orders(_)
+            | RecordKey::Rollout(..) => Some(Self::Fleets),
             RecordKey::Version(..) => Some(Self::Versions),
             RecordKey::License | RecordKey::LicenseNotes => Some(Self::License),
             RecordKey::Token(_) | RecordKey::JoinToken(_) | RecordKey::TokenScope(_) => {

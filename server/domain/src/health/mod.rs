@@ -154,6 +154,12 @@ pub fn examine(
             Some(course) => course.back,
             None => look.back(&[], &[]),
         };
+        // While the newest version is not the completed one, there is no other way back.
+        let completed = state.completed_version(&fleet.name);
+        let back = match completed == fleet.newest {
+            true => back,
+            false => Some(completed),
+        };
         out.back.extend(back.map(|back| (fleet.name.clone(), back)));
         let before = out.findings.len();
         look.errors(course.as_ref(), &mut out.findings);

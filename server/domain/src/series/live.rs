@@ -22,8 +22,8 @@ const KEEP_MS: u64 = 72 * LIVE_MS;
 #[derive(Clone, Debug)]
 pub struct LiveSample {
     seq: u64,
-    start_ms: Millis,
-    packed: Packed,
+    pub(crate) start_ms: Millis,
+    pub(crate) packed: Packed,
 }
 
 impl LiveSample {

@@ -4,13 +4,23 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::{ClusterState, Transaction};
+use super::{ClusterState, Fleet, Transaction};
 use crate::{
     Applied, AppliedVersion, Command, EventKind, FleetName, Publication, RecordKey, Refusal,
     Rejected, VersionRecord,
 };
 
 impl ClusterState {
+    pub(super) fn expect_parent(&self, asked: &Publication) -> Result<(), Rejected> {
+        self.expect_fleet(&asked.fleet)?;
+        let current = self.newest_version(&asked.fleet);
+        let current = current.map(|version| (version.number, version.digest));
+        match current.map(|(_, digest)| digest) == asked.parent {
+            true => Ok(()),
+            false => Err(Rejected::StaleParent { current }),
+        }
+    }
+
     pub(super) fn add_version(
         &mut self,
         fleet: &FleetName,
@@ -29,20 +39,16 @@ impl ClusterState {
 }
 
 impl Transaction<'_> {
-    pub(super) fn apply_publish(&mut self, asked: &Publication) -> Result<Applied, Rejected> {
-        let Some(mut fleet) = self.state.fleets.get(&asked.fleet).cloned() else {
-            return Err(Rejected::NoSuchFleet(asked.fleet.clone()));
-        };
-        let current = self.state.newest_version(&asked.fleet);
-        let current = current.map(|version| (version.number, version.digest));
-        if current.map(|(_, digest)| digest) != asked.parent {
-            return Err(Rejected::StaleParent { current });
-        }
-        let number = fleet.newest + 1;
+    /// Makes the fleet's next version. Its number and generation.
+    pub(super) fn add_published(&mut self, asked: &Publication) -> (u64, u64) {
+        let number = self.state.fleet(&asked.fleet).map_or(0, |it| it.newest) + 1;
         self.state.meta.generation += 1;
         let generation = self.state.meta.generation;
-        fleet.newest = number;
-        fleet.generation = generation;
+        let fleet = Fleet {
+            name: asked.fleet.clone(),
+            newest: number,
+            generation,
+        };
         let version = VersionRecord {
             fleet: asked.fleet.clone(),
             number,
@@ -66,11 +72,7 @@ impl Transaction<'_> {
         )
         .fleet(&asked.fleet)
         .version(number);
-        Ok(Applied::Published {
-            number,
-            digest: asked.digest,
-            generation,
-        })
+        (number, generation)
     }
 
     pub(super) fn apply_acknowledge_version(

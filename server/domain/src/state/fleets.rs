@@ -50,6 +50,7 @@ impl Transaction<'_> {
         if self.state.fleet_gateways.remove(name).is_some() {
             self.changed(RecordKey::FleetGateway(name.clone()));
         }
+        self.forget_rollouts(name);
         let versions = self.state.versions.remove(name).unwrap_or_default();
         // Each is named once: nothing to look for among thousands.
         for number in versions.keys() {

@@ -7,6 +7,7 @@ mod configuration;
 mod departed;
 mod ended_tokens;
 mod epoch;
+mod fleet_rules;
 mod fleets;
 mod former_nodes;
 mod forming;
@@ -21,10 +22,13 @@ mod node_table;
 mod nodes;
 mod old_names;
 mod operation;
+mod orders;
 mod persist;
 mod pruning;
 mod read;
 mod recording;
+mod rollout_steps;
+mod rollouts;
 mod seat_count;
 mod secret;
 mod series;
@@ -46,14 +50,15 @@ use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::rollout::Orders;
 use crate::series::Windows;
 use crate::{
     Applied, AuditAnchor, AuditRecord, BackupStatus, Changes, ClockRecord, Command, DrainOrder,
-    Event, FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, IdempotencyRecord,
-    JoinTokenRecord, Keyring, LicenseNotes, LicenseRecord, LicenseState, LogEntry, ManagerId,
-    ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote, Outcome, RecentSample,
-    Rejected, SecretRecord, SeriesMeta, StagedBody, TokenId, TokenRecord, TokenScope, Trouble,
-    VersionRecord, WindowKey, statistics::NodeWindow,
+    Event, FileDrift, FleetName, FormerGroup, FormerNode, Freeze, GatewayKind, How,
+    IdempotencyRecord, JoinTokenRecord, Keyring, Labels, LicenseNotes, LicenseRecord, LicenseState,
+    LogEntry, ManagerId, ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote,
+    Outcome, Policy, RecentSample, Rejected, Rollout, SecretRecord, SeriesMeta, StagedBody,
+    TokenId, TokenRecord, TokenScope, Trouble, VersionRecord, WindowKey, statistics::NodeWindow,
 };
 use node_table::NodeTable;
 pub use pruning::{DEFAULT_KEEP_VERSIONS, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS};
@@ -110,6 +115,11 @@ pub struct ClusterState {
     pub(crate) fleet_gateways: OrdMap<FleetName, GatewayKind>,
     /// Those whose beginning was an event, and whose end was not yet.
     pub(crate) troubles: OrdSet<Trouble>,
+    pub(crate) policies: OrdMap<FleetName, Policy>,
+    pub(crate) freezes: OrdMap<FleetName, Freeze>,
+    pub(crate) orders: OrdMap<FleetName, Orders>,
+    pub(crate) rollouts: OrdMap<(FleetName, u64), Arc<Rollout>>,
+    pub(crate) labels: OrdMap<NodeId, Labels>,
 }
 
 /// Facts about the state as a whole.
@@ -136,7 +146,7 @@ pub struct Fleet {
     pub name: FleetName,
     /// Number of the newest version; 0 before the first.
     pub newest: u64,
-    /// The order that stands.
+    /// Of the newest publication. Unless rollouts are staged, that is the order that stands.
     pub generation: u64,
 }
 
@@ -191,7 +201,7 @@ impl Transaction<'_> {
                 self.apply_leave_node(*node_id, *hold_seat)
             }
             Command::AcknowledgeVersion { .. } => self.apply_acknowledge_version(command),
-            Command::Publish(publication) => self.apply_publish(publication),
+            Command::Publish(publication) => self.apply_publish(publication, &How::default()),
             Command::InstallLicense(record) => self.apply_install_license(record),
             Command::RemoveLicense { by } => self.apply_remove_license(by),
             Command::CreateToken(record) => self.apply_create_token(record),
@@ -231,7 +241,7 @@ impl Transaction<'_> {
             Command::PublishStaged {
                 upload,
                 publication,
-            } => self.apply_publish_staged(*upload, publication),
+            } => self.apply_publish_staged(*upload, publication, &How::default()),
             Command::DropStaged { upload } => self.apply_drop_staged(*upload),
             Command::UseSecret { id, by } => self.apply_use_secret(*id, by),
             Command::RecordCertificate {
@@ -295,6 +305,40 @@ impl Transaction<'_> {
             Command::DeclareFleet { name, gateway, by } => {
                 self.apply_declare_fleet(name, *gateway, by)
             }
+            Command::PublishWith {
+                publication,
+                upload,
+                how,
+            } => match upload {
+                Some(upload) => self.apply_publish_staged(*upload, publication, how),
+                None => self.apply_publish(publication, how),
+            },
+            Command::SetPolicy { fleet, policy, by } => {
+                self.apply_set_policy(fleet, policy.as_ref(), by)
+            }
+            Command::SetFreeze { fleet, reason, by } => {
+                self.apply_set_freeze(fleet, reason.as_deref(), by)
+            }
+            Command::BeginRollout {
+                fleet,
+                gateway,
+                how,
+                by,
+            } => self.apply_begin_rollout(fleet, *gateway, how, by),
+            Command::SteerRollout {
+                fleet,
+                id,
+                action,
+                by,
+                attended,
+            } => self.apply_steer_rollout((fleet, *id), *action, (by, *attended)),
+            Command::AdvanceRollout {
+                fleet,
+                id,
+                revision,
+                step,
+            } => self.apply_advance_rollout((fleet, *id, *revision), step),
+            Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
         }
     }
 }

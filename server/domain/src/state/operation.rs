@@ -161,6 +161,10 @@ impl Transaction<'_> {
             self.state.moves.remove(&id);
             self.changed_once(RecordKey::NodeMove(id));
         }
+        for id in self.of_nobody(&self.state.labels) {
+            self.state.labels.remove(&id);
+            self.changed_once(RecordKey::Labels(id));
+        }
         let mut drained = self.of_nobody(&self.state.drains);
         let surplus = drained.len().saturating_sub(MAX_DRAINS_OF_NOBODY);
         drained.sort_by_key(|id| self.state.drain_order(*id).map(|order| order.index));

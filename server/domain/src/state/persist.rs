@@ -79,6 +79,11 @@ impl ClusterState {
             RecordKey::FormerNode(id) => self.former_nodes.get(id).map(encode),
             RecordKey::FleetGateway(name) => self.fleet_gateways.get(name).map(encode),
             RecordKey::Troubles => (!self.troubles.is_empty()).then(|| encode(&self.troubles)),
+            RecordKey::Policy(fleet) => self.policies.get(fleet).map(encode),
+            RecordKey::Freeze(fleet) => self.freezes.get(fleet).map(encode),
+            RecordKey::Orders(fleet) => self.orders.get(fleet).map(encode),
+            RecordKey::Rollout(fleet, id) => self.rollout(fleet, *id).map(encode),
+            RecordKey::Labels(id) => self.labels.get(id).map(encode),
         }
     }
 
@@ -159,6 +164,11 @@ impl ClusterState {
                     .map(RecordKey::FleetGateway),
             )
             .chain([RecordKey::Troubles])
+            .chain(self.policies.keys().cloned().map(RecordKey::Policy))
+            .chain(self.freezes.keys().cloned().map(RecordKey::Freeze))
+            .chain(self.orders.keys().cloned().map(RecordKey::Orders))
+            .chain((self.rollouts.keys()).map(|(fleet, id)| RecordKey::Rollout(fleet.clone(), *id)))
+            .chain(self.labels.keys().copied().map(RecordKey::Labels))
     }
 
     /// Every record, grouped by kind, keys in order within it: two equal states give equal bytes.
@@ -272,6 +282,22 @@ impl ClusterState {
                 self.former_nodes.insert(*id, decode(&key, value)?);
             }
             RecordKey::Troubles => self.troubles = decode(&key, value)?,
+            RecordKey::Policy(fleet) => {
+                self.policies.insert(fleet.clone(), decode(&key, value)?);
+            }
+            RecordKey::Freeze(fleet) => {
+                self.freezes.insert(fleet.clone(), decode(&key, value)?);
+            }
+            RecordKey::Orders(fleet) => {
+                self.orders.insert(fleet.clone(), decode(&key, value)?);
+            }
+            RecordKey::Rollout(fleet, id) => {
+                self.rollouts
+                    .insert((fleet.clone(), *id), decode(&key, value)?);
+            }
+            RecordKey::Labels(id) => {
+                self.labels.insert(*id, decode(&key, value)?);
+            }
             RecordKey::FleetGateway(name) => {
                 self.fleet_gateways
                     .insert(name.clone(), decode(&key, value)?);

@@ -80,7 +80,7 @@ impl ClusterState {
         distinct.map(|version| version.number).collect()
     }
 
-    /// Versions that a node serves or has refused, as far as it may come back.
+    /// Versions that a node serves or has refused, as far as it may come back, and those that a rollout may go back to.
     fn needed(&self, fleet: &FleetName) -> BTreeSet<u64> {
         let nodes = self.nodes_of(fleet);
         nodes
@@ -88,8 +88,13 @@ impl ClusterState {
             .flat_map(|node| {
                 let applied = node.applied.as_ref().map(|it| it.number);
                 let refused = node.refusal.as_ref().map(|it| it.number);
-                applied.into_iter().chain(refused)
+                applied
+                    .into_iter()
+                    .chain(refused)
+                    .chain([self.order(node).version])
             })
+            .chain([self.completed_version(fleet)])
+            .chain(self.way_back(fleet))
             .collect()
     }
 }

@@ -58,7 +58,7 @@ impl ClusterState {
         self.fleets.get(name)
     }
 
-    /// The fleet's desired version.
+    /// What the next publication builds on. Nodes may serve another: see [`Self::order`].
     pub fn newest_version(&self, fleet: &FleetName) -> Option<&Arc<VersionRecord>> {
         self.version(fleet, self.fleets.get(fleet)?.newest)
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::Transaction;
-use crate::{Applied, Chunk, Publication, RecordKey, Rejected, StagedBody};
+use crate::{Applied, Chunk, How, Publication, RecordKey, Rejected, StagedBody};
 
 impl Transaction<'_> {
     pub(super) fn apply_stage_chunk(&mut self, chunk: &Chunk) -> Result<Applied, Rejected> {
@@ -50,6 +50,7 @@ impl Transaction<'_> {
         &mut self,
         upload: Uuid,
         publication: &Publication,
+        how: &How,
     ) -> Result<Applied, Rejected> {
         let missing = || Rejected::NotStaged;
         let staged = self.state.staged.get(&upload).ok_or_else(missing)?;
@@ -62,7 +63,7 @@ impl Transaction<'_> {
             body: Bytes::from(body),
             ..publication.clone()
         };
-        let published = self.apply_publish(&whole)?;
+        let published = self.apply_publish(&whole, how)?;
         self.forget_staged(upload);
         Ok(published)
     }

@@ -2,8 +2,8 @@
 
 use super::ClusterState;
 use crate::{
-    Applied, Claims, Command, FleetName, JoinRole, ManagerChange, Millis, NodeId, NodeRecord, Role,
-    TokenRecord, VersionRecord, day,
+    Applied, Claims, Command, FleetName, How, JoinRole, ManagerChange, Millis, NodeId, NodeRecord,
+    Policy, Role, TokenRecord, VersionRecord, day,
 };
 
 /// One write in words.
@@ -49,13 +49,16 @@ impl Summary {
         now: Millis,
     ) -> Self {
         match (command, applied) {
-            (
-                Command::Publish(publication) | Command::PublishStaged { publication, .. },
-                Applied::Published { number, .. },
-            ) => {
+            (_, Applied::Published { number, .. } | Applied::RollingOut { number, .. }) => {
                 self.subject = format!("v{number}");
-                let version = state.version(&publication.fleet, *number);
-                self.after = version.map(|it| version_line(it));
+                let version = command
+                    .publication()
+                    .and_then(|it| state.version(&it.fleet, *number));
+                let urgent = match command {
+                    Command::PublishWith { how, .. } => urgent(how),
+                    _ => String::new(),
+                };
+                self.after = version.map(|it| version_line(it) + &urgent);
             }
             (_, Applied::ClockSet { from_ms, to_ms }) => {
                 self.before = Some(time_line(*from_ms));
@@ -86,7 +89,9 @@ impl Summary {
 /// What a command is about to do.
 pub(super) fn before(state: &ClusterState, command: &Command) -> Summary {
     match command {
-        Command::Publish(publication) | Command::PublishStaged { publication, .. } => {
+        Command::Publish(publication)
+        | Command::PublishStaged { publication, .. }
+        | Command::PublishWith { publication, .. } => {
             let newest = state.newest_version(&publication.fleet);
             Summary::new("publish", "")
                 .fleet(&publication.fleet)
@@ -181,8 +186,50 @@ pub(super) fn before(state: &ClusterState, command: &Command) -> Summary {
             told.after.clone_from(after);
             told
         }
+        command => before_of_rollouts(state, command),
+    }
+}
+
+fn before_of_rollouts(state: &ClusterState, command: &Command) -> Summary {
+    let of_fleet = |action, fleet: &FleetName| Summary::new(action, fleet.as_str()).fleet(fleet);
+    match command {
+        Command::SetPolicy { fleet, policy, .. } => {
+            let line = |it: Option<&Policy>| it.map_or("all at once".into(), Policy::to_string);
+            of_fleet("set-policy", fleet)
+                .before(Some(line(state.policy(fleet))))
+                .then(line(policy.as_ref()))
+        }
+        Command::SetFreeze { fleet, reason, .. } => match reason {
+            Some(reason) => of_fleet("freeze-fleet", fleet).then(reason),
+            None => of_fleet("unfreeze-fleet", fleet),
+        },
+        Command::BeginRollout {
+            fleet,
+            gateway,
+            how,
+            ..
+        } => match gateway {
+            Some(kind) => {
+                of_fleet("change-gateway", fleet).then(kind.name().to_owned() + &urgent(how))
+            }
+            None => of_fleet("restart-fleet", fleet).then(format!("every gateway{}", urgent(how))),
+        },
+        Command::SteerRollout {
+            fleet, id, action, ..
+        } => {
+            let rollout = state.rollout(fleet, *id);
+            let subject = rollout.map(|it| it.subject()).unwrap_or_default();
+            Summary::new(&format!("{}-rollout", action.verb()), subject)
+                .fleet(fleet)
+                .before(rollout.and_then(|it| Some(it.reason.as_ref()?.to_string())))
+        }
         command => before_of_nodes(state, command),
     }
+}
+
+fn urgent(how: &How) -> String {
+    let reason = how.urgent.as_ref();
+    reason.map_or_else(String::new, |it| format!("; skips canary and freeze: {it}"))
 }
 
 fn before_of_nodes(state: &ClusterState, command: &Command) -> Summary {

@@ -1,0 +1,331 @@
+//! Staged rollouts. A rollout is a record in the state; the leader looks at nodes and statistics, [`next_step`] decides, and `apply`
+//! takes the step if the record is still the one that was looked at. So whoever leads next goes on, and no step is taken twice.
+//!
+//! Going back publishes nothing: the newest version stays the failed one, and nodes get new orders for the last completed one.
+
+mod batches;
+mod evidence;
+mod judge;
+mod planner;
+mod policy;
+mod reason;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::{Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord};
+
+pub use batches::{Plan, plan_batches};
+pub use evidence::Evidence;
+pub use judge::{ComparedEndpoint, Comparison, Figures, Judgement, Verdict};
+pub use planner::{Seen, Step, next_step};
+pub use policy::{Amount, Batches, Canary, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
+pub use reason::{Culprit, Reason, Share, Subject};
+
+/// The feature level that brought staged rollouts and labels.
+pub const ROLLOUT_LEVEL: u32 = 11;
+/// How long a completed rollout is watched.
+pub const WATCH_MS: u64 = 3_600_000;
+
+/// What a node's settings say of it, such as its zone.
+pub type Labels = BTreeMap<String, String>;
+
+/// Whether a label may have this name.
+pub fn is_label_key(key: &str) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
+    (1..=63).contains(&key.len()) && key.chars().all(fits)
+}
+
+/// What a node is to serve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeOrder {
+    /// 0 before the fleet's first.
+    pub version: u64,
+    pub generation: u64,
+    /// Whether the gateway must start anew even if it serves this version already.
+    pub restart: bool,
+    /// `None`: the one that runs.
+    pub gateway: Option<GatewayKind>,
+}
+
+/// The orders of a fleet that has had a staged rollout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Orders {
+    /// The last completed version, for every node without an order of its own.
+    pub base: NodeOrder,
+    /// An entry goes only when `base` gets a newer generation, or its node would ignore `base`.
+    pub nodes: OrdMap<NodeId, NodeOrder>,
+}
+
+/// Pipelines may not start rollouts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Freeze {
+    pub by: String,
+    pub reason: String,
+    pub since_ms: Millis,
+}
+
+/// What the author of a change says about its rollout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct How {
+    /// Overrides the fleet's.
+    pub policy: Policy,
+    /// Why canary and freeze are skipped.
+    pub urgent: Option<String>,
+    /// Requests for endpoints that the version takes away are no failure.
+    pub removals_confirmed: bool,
+    /// A person asks, whom a freeze does not stop.
+    pub attended: bool,
+    /// The content is that of this earlier version, and is meant as a way back.
+    pub back_to: Option<u64>,
+}
+
+impl How {
+    /// Whether it asks for a staged rollout even in a fleet without a policy.
+    pub fn wants_stages(&self) -> bool {
+        self.policy != Policy::default() || self.urgent.is_some()
+    }
+}
+
+/// What a rollout brings. Append at the end: the position is the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    Version,
+    Restart,
+    Gateway(GatewayKind),
+}
+
+/// Where a rollout stands. Append at the end: the position is the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    Preparing,
+    Switching,
+    Verifying,
+    AwaitingApproval,
+    Halted,
+    RollingBack,
+    RolledBack,
+    Complete,
+    Superseded,
+}
+
+/// What people do to a rollout. Append at the end: the position is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    Pause,
+    Resume,
+    Approve,
+    Abort,
+    Retry,
+}
+
+impl Action {
+    pub const ALL: [Self; 5] = [
+        Self::Pause,
+        Self::Resume,
+        Self::Approve,
+        Self::Abort,
+        Self::Retry,
+    ];
+
+    /// As in paths and on the command line.
+    pub fn verb(self) -> &'static str {
+        match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Approve => "approve",
+            Self::Abort => "abort",
+            Self::Retry => "retry",
+        }
+    }
+}
+
+/// One change on its way through a fleet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollout {
+    pub fleet: FleetName,
+    /// From 1 in each fleet.
+    pub id: u64,
+    /// Grows with every change of this record; a step names the one that it was planned for.
+    pub revision: u64,
+    pub change: Change,
+    /// What its nodes serve afterwards.
+    pub version: u64,
+    pub digest: Digest,
+    /// The last completed version when it began.
+    pub from: u64,
+    pub author: String,
+    pub how: How,
+    pub rules: Rules,
+    pub batches: Vec<Batch>,
+    /// Position of the batch at work.
+    pub at: usize,
+    pub phase: Phase,
+    /// When the phase began, or the comparison within it began anew.
+    pub since_ms: Millis,
+    pub started_ms: Millis,
+    pub ended_ms: Option<Millis>,
+    pub watched_until_ms: Option<Millis>,
+    /// Why it is paused or failed, or what was found while it was watched.
+    pub reason: Option<Reason>,
+    /// Findings that somebody has looked at, and resumed it all the same.
+    pub accepted: Vec<Reason>,
+    /// Its content is refused until somebody retries.
+    pub barred: bool,
+    /// Nothing was published or rolled out since.
+    pub is_latest: bool,
+}
+
+/// Nodes that switch in one step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    pub members: Vec<Member>,
+    pub passed: bool,
+    pub comparison: Option<Comparison>,
+}
+
+/// A node in a rollout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub id: NodeId,
+    pub name: String,
+    /// Whether it answered requests when the rollout began.
+    pub had_traffic: bool,
+    /// It was a canary of the rollout before, and goes from that version straight to this one.
+    pub carried: bool,
+    /// Generation and time of its order to switch.
+    pub ordered: Option<(u64, Millis)>,
+    pub applied_ms: Option<Millis>,
+    /// It went away, and neither counts nor blocks.
+    pub left_out: bool,
+}
+
+impl Member {
+    fn new(node: &NodeRecord, had_traffic: bool) -> Self {
+        Self {
+            id: node.id,
+            name: node.name.clone(),
+            had_traffic,
+            carried: false,
+            ordered: None,
+            applied_ms: None,
+            left_out: false,
+        }
+    }
+
+    fn culprit(&self) -> Culprit {
+        Culprit {
+            id: self.id,
+            name: self.name.clone(),
+        }
+    }
+}
+
+impl Batch {
+    /// Those that count.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|it| !it.left_out)
+    }
+}
+
+impl Rollout {
+    /// Those that count, in their order.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.batches.iter().flat_map(Batch::members)
+    }
+
+    /// Whether no node's order will change for it, unless it fails while it is watched.
+    pub fn is_over(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::RolledBack | Phase::Complete | Phase::Superseded
+        )
+    }
+
+    /// Whether it is on its way forward, paused or not.
+    pub fn is_under_way(&self) -> bool {
+        !self.is_over() && !self.has_failed()
+    }
+
+    pub fn has_failed(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::Halted | Phase::RollingBack | Phase::RolledBack
+        )
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.is_under_way() && self.reason.is_some()
+    }
+
+    pub fn is_watched(&self) -> bool {
+        self.watched_until_ms.is_some()
+    }
+
+    /// Whether a failure returns the nodes to what they had. A restart cannot be undone.
+    pub fn goes_back(&self) -> bool {
+        self.rules.on_failure == OnFailure::RollBack && self.change != Change::Restart
+    }
+
+    /// Whether new nodes are being compared with old ones.
+    pub fn is_judged(&self) -> bool {
+        matches!(self.phase, Phase::Verifying | Phase::AwaitingApproval) || self.is_watched()
+    }
+
+    /// The newest comparison of the batch at work.
+    pub fn comparison(&self) -> Option<&Comparison> {
+        self.batches.get(self.at)?.comparison.as_ref()
+    }
+
+    /// Whether its window is over, and too few requests came in it.
+    pub fn waits_for_traffic(&self) -> bool {
+        let is_over = |it: &Comparison| it.until_ms >= it.since_ms + self.rules.verify_ms;
+        self.phase == Phase::Verifying
+            && self.comparison().is_some_and(|it| it.quiet && is_over(it))
+    }
+
+    /// Whether the node has done what its order to switch says.
+    pub fn has_switched(&self, member: &Member, node: &NodeRecord, epoch: u64) -> bool {
+        let has_gateway = !matches!(self.change, Change::Gateway(kind) if kind != node.gateway);
+        let serves = |(generation, _)| node.serves(self.version, (epoch, generation));
+        has_gateway && member.ordered.is_some_and(serves)
+    }
+
+    pub fn allows(&self, action: Action) -> bool {
+        let is_halted = self.phase == Phase::Halted;
+        match action {
+            Action::Pause => {
+                self.is_under_way() && !matches!(self.reason, Some(Reason::Paused { .. }))
+            }
+            Action::Resume => self.is_paused() || is_halted,
+            Action::Approve => self.phase == Phase::AwaitingApproval || self.waits_for_traffic(),
+            Action::Abort => {
+                let can_go_back = self.is_watched() && self.change != Change::Restart;
+                self.is_under_way() || is_halted || can_go_back
+            }
+            Action::Retry => self.barred || (self.is_latest && self.has_failed()),
+        }
+    }
+
+    /// `v7`, `the restart`, `the change to KrakenD`.
+    pub fn subject(&self) -> String {
+        match self.change {
+            Change::Version => format!("v{}", self.version),
+            Change::Restart => "the restart".into(),
+            Change::Gateway(kind) => format!("the change to {}", kind.name()),
+        }
+    }
+
+    /// The command line that does `verb` to this rollout.
+    pub fn command(&self, verb: &str) -> String {
+        let fleet = match self.fleet == FleetName::default_fleet() {
+            true => String::new(),
+            false => format!(" --fleet {}", self.fleet),
+        };
+        format!("krakend-cluster-manager rollout {verb} {}{fleet}", self.id)
+    }
+}

@@ -1,0 +1,311 @@
+//! How a fleet wants its changes rolled out.
+
+use std::{fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+/// Of a verification window, and of a node's deadline.
+const MAX_S: u64 = 86_400;
+const MAX_STAGES: usize = 20;
+const DEFAULT_VERIFY_S: u64 = 300;
+/// A download may take 30 s, and a KrakenD 15 s for each of its checks and for its start.
+const DEFAULT_DEADLINE_S: u64 = 120;
+
+/// A policy that cannot hold; the text names the value and what is expected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct PolicyError(String);
+
+/// So many nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Amount {
+    Nodes(u32),
+    Percent(u8),
+}
+
+/// Who goes first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Canary {
+    Size(Amount),
+    /// One node for each value of this label.
+    Each(String),
+}
+
+/// What follows the canary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Batches {
+    /// How many nodes have the change after each batch; the rest follows.
+    UpTo(Vec<Amount>),
+    /// The size of every batch.
+    Each(Amount),
+}
+
+/// What a failure does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OnFailure {
+    RollBack,
+    Halt,
+}
+
+/// What too few requests lead to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WhenQuiet {
+    Wait,
+    Proceed,
+}
+
+/// What somebody has asked for, of a fleet or of one rollout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Policy {
+    /// What is not said follows from the fleet's size when a rollout begins.
+    pub recommended: bool,
+    pub canary: Option<Canary>,
+    pub batches: Option<Batches>,
+    pub max_unavailable: Option<Amount>,
+    pub verify_s: Option<u64>,
+    pub on_failure: Option<OnFailure>,
+    pub approval: Option<bool>,
+    pub node_deadline_s: Option<u64>,
+    pub when_quiet: Option<WhenQuiet>,
+}
+
+/// A policy as one rollout follows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rules {
+    /// Whether the first batch is a canary.
+    pub has_canary: bool,
+    pub max_unavailable: u32,
+    pub verify_ms: u64,
+    pub on_failure: OnFailure,
+    pub approval: bool,
+    pub node_deadline_ms: u64,
+    pub when_quiet: WhenQuiet,
+}
+
+impl Policy {
+    /// This one, with `other`'s values where it has none.
+    pub fn or(self, other: Self) -> Self {
+        Self {
+            recommended: self.recommended || other.recommended,
+            canary: self.canary.or(other.canary),
+            batches: self.batches.or(other.batches),
+            max_unavailable: self.max_unavailable.or(other.max_unavailable),
+            verify_s: self.verify_s.or(other.verify_s),
+            on_failure: self.on_failure.or(other.on_failure),
+            approval: self.approval.or(other.approval),
+            node_deadline_s: self.node_deadline_s.or(other.node_deadline_s),
+            when_quiet: self.when_quiet.or(other.when_quiet),
+        }
+    }
+
+    /// Refuses values that could never work.
+    pub fn check(&self) -> Result<(), PolicyError> {
+        let problem = if self.verify_s.is_some_and(|it| it > MAX_S) {
+            "the verification window can be a day at most"
+        } else if (self.node_deadline_s).is_some_and(|it| !(1..=MAX_S).contains(&it)) {
+            "a node's deadline must be between a second and a day"
+        } else if self.max_unavailable.is_some_and(Amount::is_zero) {
+            "at least one node must be allowed to be unavailable, or none could switch"
+        } else {
+            return Ok(());
+        };
+        Err(PolicyError(problem.into()))
+    }
+
+    /// With the recommended values for a fleet of this size, where those are wanted.
+    pub(super) fn for_fleet(self, nodes: usize, zones: usize) -> Self {
+        use Amount::{Nodes, Percent};
+        if !self.recommended {
+            return self;
+        }
+        let (canary, minutes, batches, away) = match nodes {
+            ..=10 => (1, 5, Batches::Each(Nodes(1)), Nodes(1)),
+            11..=200 => (2, 10, Batches::UpTo(vec![Percent(25)]), Percent(10)),
+            _ => {
+                let batches = Batches::UpTo(vec![Percent(10), Percent(50)]);
+                (Percent(1).of(nodes).max(zones), 15, batches, Percent(5))
+            }
+        };
+        self.or(Self {
+            canary: Some(Canary::Size(Nodes(canary as u32))),
+            batches: Some(batches),
+            max_unavailable: Some(away),
+            verify_s: Some(minutes * 60),
+            ..Self::default()
+        })
+    }
+
+    /// Approval and verification need something to look at.
+    pub(super) fn canary_or_default(&self) -> Canary {
+        let looks = self.approval == Some(true) || self.verify_s.is_some_and(|it| it > 0);
+        let size = u32::from(looks && self.batches.is_none());
+        let usual = Canary::Size(Amount::Nodes(size));
+        self.canary.clone().unwrap_or(usual)
+    }
+
+    pub(super) fn rules(&self, nodes: usize, has_canary: bool) -> Rules {
+        let in_steps = self.batches.as_ref().is_some_and(|it| !it.is_rest())
+            || !matches!(self.canary_or_default(), Canary::Size(size) if size.is_zero());
+        let usual_s = if in_steps { DEFAULT_VERIFY_S } else { 0 };
+        let away = match self.max_unavailable {
+            None => nodes,
+            Some(Amount::Nodes(count)) => count as usize,
+            // An upper limit is rounded down.
+            Some(Amount::Percent(share)) => nodes * usize::from(share) / 100,
+        };
+        Rules {
+            has_canary,
+            max_unavailable: away.max(1) as u32,
+            verify_ms: self.verify_s.unwrap_or(usual_s) * 1_000,
+            on_failure: self.on_failure.unwrap_or(OnFailure::RollBack),
+            approval: self.approval.unwrap_or(false),
+            node_deadline_ms: self.node_deadline_s.unwrap_or(DEFAULT_DEADLINE_S) * 1_000,
+            when_quiet: self.when_quiet.unwrap_or(WhenQuiet::Wait),
+        }
+    }
+}
+
+impl Amount {
+    /// Rounded up: any share is a node at least.
+    pub(super) fn of(self, nodes: usize) -> usize {
+        match self {
+            Self::Nodes(count) => count as usize,
+            Self::Percent(share) => (nodes * usize::from(share)).div_ceil(100),
+        }
+    }
+
+    fn is_zero(self) -> bool {
+        matches!(self, Self::Nodes(0) | Self::Percent(0))
+    }
+}
+
+impl Batches {
+    fn is_rest(&self) -> bool {
+        matches!(self, Self::UpTo(stages) if stages.is_empty())
+    }
+}
+
+fn wrong(text: &str, expected: &str) -> PolicyError {
+    let text: String = text.chars().take(80).collect();
+    PolicyError(format!("{text:?} is not {expected}"))
+}
+
+/// What follows `each:`.
+fn each(text: &str) -> Option<&str> {
+    let (word, rest) = text.split_once(':')?;
+    word.trim()
+        .eq_ignore_ascii_case("each")
+        .then(|| rest.trim())
+}
+
+impl FromStr for Amount {
+    type Err = PolicyError;
+
+    fn from_str(text: &str) -> Result<Self, PolicyError> {
+        let read = match text.trim().strip_suffix('%') {
+            Some(share) => {
+                let share = share.trim().parse().ok().filter(|it| *it <= 100);
+                share.map(Self::Percent)
+            }
+            None => text.trim().parse().ok().map(Self::Nodes),
+        };
+        read.ok_or_else(|| wrong(text, "a number of nodes (2) or a whole share (10%)"))
+    }
+}
+
+impl FromStr for Canary {
+    type Err = PolicyError;
+
+    fn from_str(text: &str) -> Result<Self, PolicyError> {
+        let read = match each(text) {
+            Some(label) => super::is_label_key(label).then(|| Self::Each(label.into())),
+            None if text.trim().eq_ignore_ascii_case("none") => Some(Self::Size(Amount::Nodes(0))),
+            None => text.parse().ok().map(Self::Size),
+        };
+        let expected = "a number of nodes (2), a whole share (5%), or one node for each value of a label (each:zone)";
+        read.ok_or_else(|| wrong(text, expected))
+    }
+}
+
+impl FromStr for Batches {
+    type Err = PolicyError;
+
+    fn from_str(text: &str) -> Result<Self, PolicyError> {
+        let amount = |it: &str| it.parse().ok().filter(|it: &Amount| !it.is_zero());
+        let grows = |pair: &[Amount]| match *pair {
+            [Amount::Nodes(a), Amount::Nodes(b)] => a < b,
+            [Amount::Percent(a), Amount::Percent(b)] => a < b,
+            _ => true,
+        };
+        let read = match each(text) {
+            Some(size) => amount(size).map(Self::Each),
+            None => {
+                let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+                let mut parts: Vec<_> = parts.collect();
+                parts.pop_if(|last| last.eq_ignore_ascii_case("rest"));
+                let stages: Option<Vec<_>> = parts.into_iter().map(amount).collect();
+                let fits = |it: &Vec<_>| it.len() <= MAX_STAGES && it.windows(2).all(grows);
+                stages.filter(fits).map(Self::UpTo)
+            }
+        };
+        let expected = "a growing list of up to 20 totals (10%,50%), the size of every batch (each:1), or `rest`";
+        read.ok_or_else(|| wrong(text, expected))
+    }
+}
+
+impl fmt::Display for Amount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nodes(count) => write!(f, "{count}"),
+            Self::Percent(share) => write!(f, "{share}%"),
+        }
+    }
+}
+
+impl fmt::Display for Canary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Size(size) => size.fmt(f),
+            Self::Each(label) => write!(f, "each:{label}"),
+        }
+    }
+}
+
+impl fmt::Display for Batches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Each(size) => write!(f, "each:{size}"),
+            Self::UpTo(stages) if stages.is_empty() => f.write_str("rest"),
+            Self::UpTo(stages) => {
+                let stages: Vec<_> = stages.iter().map(Amount::to_string).collect();
+                f.write_str(&stages.join(","))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Policy {
+    /// For events and the audit trail.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let word = |is: bool, text: &str| is.then(|| text.to_owned());
+        let parts = [
+            word(self.recommended, "recommended"),
+            self.canary.as_ref().map(|it| format!("canary {it}")),
+            self.batches.as_ref().map(|it| format!("batches {it}")),
+            (self.max_unavailable).map(|it| format!("at most {it} unavailable")),
+            self.verify_s.map(|it| format!("verify {it} s")),
+            word(self.on_failure == Some(OnFailure::Halt), "halt on failure"),
+            word(self.approval == Some(true), "approval"),
+            (self.node_deadline_s).map(|it| format!("node deadline {it} s")),
+            word(
+                self.when_quiet == Some(WhenQuiet::Proceed),
+                "proceed when quiet",
+            ),
+        ];
+        let parts: Vec<_> = parts.into_iter().flatten().collect();
+        match parts.is_empty() {
+            true => f.write_str("preparation only"),
+            false => f.write_str(&parts.join(", ")),
+        }
+    }
+}

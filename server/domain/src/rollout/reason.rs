@@ -1,0 +1,265 @@
+//! Why a rollout does not simply go on.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{NodeId, plural};
+
+/// The node that a reason is about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Culprit {
+    pub id: NodeId,
+    pub name: String,
+}
+
+/// What was compared. Append at the end: the position is the stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Subject {
+    AllEndpoints,
+    Endpoint {
+        method: String,
+        path: String,
+    },
+    AllBackends,
+    /// By URL pattern alone: the host may be what has changed.
+    Backend(String),
+}
+
+/// So many of so many.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Share {
+    pub some: u64,
+    pub all: u64,
+}
+
+/// Append at the end: the position is the stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reason {
+    /// Before any node has switched.
+    NotPrepared {
+        node: Culprit,
+        text: String,
+    },
+    Refused {
+        node: Culprit,
+        text: String,
+    },
+    Late {
+        node: Culprit,
+        deadline_s: u64,
+    },
+    /// It fell silent after it was told to switch.
+    Lost {
+        node: Culprit,
+    },
+    /// 5xx, or calls to backends that fail.
+    Errors {
+        of: Subject,
+        new: Share,
+        old: Share,
+    },
+    /// 4xx that were next to none before.
+    ClientErrors {
+        of: Subject,
+        new: Share,
+        old: Share,
+    },
+    /// 401, 403 and 429 that have gone.
+    RejectionsGone {
+        of: Subject,
+        new: Share,
+        old: Share,
+    },
+    Slow {
+        of: Subject,
+        new_p99_ms: u64,
+        old_p99_ms: u64,
+    },
+    Restarts {
+        node: Culprit,
+        restarts: u64,
+    },
+    Memory {
+        node: Culprit,
+        from_mib: u64,
+        to_mib: u64,
+        old_mib: u64,
+    },
+    NoTraffic {
+        node: Culprit,
+        others: u64,
+    },
+    NoStatistics,
+    /// Old nodes fail as much as new ones.
+    Backend {
+        new: Share,
+        old: Share,
+    },
+    Paused {
+        by: String,
+    },
+    Aborted {
+        by: String,
+    },
+}
+
+impl Reason {
+    /// Stable, for programs.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::NotPrepared { .. } => "not-prepared",
+            Self::Refused { .. } => "refused",
+            Self::Late { .. } => "late",
+            Self::Lost { .. } => "lost",
+            Self::Errors { .. } => "errors",
+            Self::ClientErrors { .. } => "client-errors",
+            Self::RejectionsGone { .. } => "rejections-gone",
+            Self::Slow { .. } => "slow",
+            Self::Restarts { .. } => "restarts",
+            Self::Memory { .. } => "memory",
+            Self::NoTraffic { .. } => "no-traffic",
+            Self::NoStatistics => "no-statistics",
+            Self::Backend { .. } => "backend",
+            Self::Paused { .. } => "paused",
+            Self::Aborted { .. } => "aborted",
+        }
+    }
+
+    pub fn node(&self) -> Option<&Culprit> {
+        match self {
+            Self::NotPrepared { node, .. }
+            | Self::Refused { node, .. }
+            | Self::Late { node, .. }
+            | Self::Lost { node }
+            | Self::Restarts { node, .. }
+            | Self::Memory { node, .. }
+            | Self::NoTraffic { node, .. } => Some(node),
+            _ => None,
+        }
+    }
+
+    pub(super) fn subject(&self) -> Option<&Subject> {
+        match self {
+            Self::Errors { of, .. }
+            | Self::ClientErrors { of, .. }
+            | Self::RejectionsGone { of, .. }
+            | Self::Slow { of, .. } => Some(of),
+            _ => None,
+        }
+    }
+
+    /// Whether clients noticed, or would on the nodes that have switched.
+    pub fn hurts_clients(&self) -> bool {
+        self.subject().is_some() || matches!(self, Self::Restarts { .. } | Self::Lost { .. })
+    }
+
+    /// Whether the same content would do the same again. What a machine lacks is mended there, and the pipeline run once more.
+    pub(crate) fn bars_content(&self) -> bool {
+        !matches!(
+            self,
+            Self::NotPrepared { .. }
+                | Self::Refused { .. }
+                | Self::Late { .. }
+                | Self::NoStatistics
+        )
+    }
+
+    /// Whether it is about a node that did not switch, as opposed to how the switched ones serve.
+    pub(crate) fn is_of_switching(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused { .. } | Self::Late { .. } | Self::Lost { .. }
+        )
+    }
+
+    /// The same finding, whatever its figures.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.kind() == other.kind() && self.subject() == other.subject()
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AllEndpoints => f.write_str("all endpoints"),
+            Self::Endpoint { path, .. } if path.starts_with('(') => write!(f, "requests {path}"),
+            Self::Endpoint { method, path } => write!(f, "endpoint {method} {path}"),
+            Self::AllBackends => f.write_str("all backends"),
+            Self::Backend(pattern) => write!(f, "backend {pattern}"),
+        }
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let tenths = (u128::from(self.some) * 2_000 / u128::from(self.all.max(1))).div_ceil(2);
+        match (tenths, self.some) {
+            (0, 1..) => f.write_str("< 0.1 %"),
+            (0 | 100.., _) => write!(f, "{} %", tenths / 10),
+            _ => write!(f, "{}.{} %", tenths / 10, tenths % 10),
+        }
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shares = |of, new: &Share, verb, old| {
+            let Share { some, all } = new;
+            write!(
+                f,
+                "{of}: {new} {verb} with the change ({some} of {all}), {old} without it"
+            )
+        };
+        match self {
+            Self::Errors { of, new, old } => shares(of, new, "fail", old),
+            Self::ClientErrors { of, new, old } => shares(of, new, "get 4xx", old),
+            Self::RejectionsGone { of, new, old } => {
+                shares(of, new, "get 401, 403 or 429", old)?;
+                f.write_str("; was a validator or a rate limit lost?")
+            }
+            Self::NotPrepared { node, text } => write!(f, "{} cannot take it: {text}", node.name),
+            Self::Refused { node, text } => write!(f, "{} refused it: {text}", node.name),
+            Self::Late { node, deadline_s } => {
+                write!(f, "{} missed its deadline of {deadline_s} s", node.name)
+            }
+            Self::Lost { node } => write!(f, "{} became unreachable after its switch", node.name),
+            Self::Slow {
+                of,
+                new_p99_ms,
+                old_p99_ms,
+            } => write!(
+                f,
+                "{of}: p99 is {new_p99_ms} ms with the change, {old_p99_ms} ms without it"
+            ),
+            Self::Restarts { node, restarts } => {
+                let times = plural(restarts, "time");
+                write!(f, "the gateway on {} crashed {times}", node.name)
+            }
+            Self::Memory {
+                node,
+                from_mib,
+                to_mib,
+                old_mib,
+            } => write!(
+                f,
+                "memory on {} grew from {from_mib} to {to_mib} MiB; without the change a node uses {old_mib} MiB",
+                node.name
+            ),
+            Self::NoTraffic { node, others } => write!(
+                f,
+                "{} got no requests while the old nodes got {others}; did it drop out of the balancer?",
+                node.name
+            ),
+            Self::NoStatistics => f.write_str(
+                "the switched nodes send no statistics to judge by; check their logs and clocks",
+            ),
+            Self::Backend { new, old } => write!(
+                f,
+                "{new} of requests fail with the change and {old} without it, so a backend is to blame"
+            ),
+            Self::Paused { by } => write!(f, "{by} paused it"),
+            Self::Aborted { by } => write!(f, "{by} aborted it"),
+        }
+    }
+}

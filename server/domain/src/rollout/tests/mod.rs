@@ -1,0 +1,399 @@
+//! A fleet in a test's hand: the real state, planner and judge, with made nodes.
+
+mod courses;
+mod judging;
+mod planning;
+mod properties;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::*;
+use crate::{
+    Applied, BackendSample, Claims, ClusterState, Command, EndpointSample, EventKind,
+    FEATURE_LEVEL, LicenseRecord, LiveSample, LogEntry, NodeRegistration, NodeState, Publication,
+    Rejected, Role, Sample, SampleStream, Sketch, TokenRecord,
+};
+
+const START: Millis = 1_800_000_000_000;
+const SAMPLE_MS: u64 = 10_000;
+
+/// What a node counts in ten seconds: by endpoint, so many answers with a status and a latency.
+#[derive(Clone, Debug)]
+struct Traffic {
+    answers: Vec<(&'static str, u16, u64, f64)>,
+    backend_errors: u64,
+    memory_mib: u64,
+    restarts: u32,
+}
+
+impl Traffic {
+    fn good() -> Self {
+        Self::of(&[
+            ("/orders", 200, 190),
+            ("/orders", 401, 10),
+            ("/users", 200, 100),
+        ])
+    }
+
+    fn of(answers: &[(&'static str, u16, u64)]) -> Self {
+        Self {
+            answers: answers.iter().map(|it| (it.0, it.1, it.2, 10.0)).collect(),
+            backend_errors: 0,
+            memory_mib: 60,
+            restarts: 0,
+        }
+    }
+
+    fn sample(&self, start_ms: Millis) -> Sample {
+        let endpoints = self.answers.iter().map(|(path, status, count, ms)| {
+            let mut latency = Sketch::default();
+            (0..*count).for_each(|_| latency.add(*ms));
+            EndpointSample {
+                endpoint: (*path).into(),
+                method: "GET".into(),
+                status: vec![(*status, *count)],
+                latency,
+            }
+        });
+        Sample {
+            seq: start_ms / SAMPLE_MS,
+            start_ms,
+            end_ms: start_ms + SAMPLE_MS,
+            endpoints: endpoints.collect(),
+            backends: vec![BackendSample {
+                host: "http://stock".into(),
+                url_pattern: "/stock".into(),
+                calls: self.answers.iter().map(|it| it.2).sum(),
+                errors: self.backend_errors,
+                timeouts: 0,
+                latency: Sketch::default(),
+            }],
+            connections: 1,
+            memory_bytes: self.memory_mib << 20,
+            cpu_ms: 1,
+            restarts: self.restarts,
+        }
+    }
+}
+
+struct World {
+    state: ClusterState,
+    /// What was written behind, record by record.
+    stored: BTreeMap<Vec<u8>, Vec<u8>>,
+    index: u64,
+    now: Millis,
+    leading_since_ms: Millis,
+    evidence: Option<Evidence>,
+    judgement: Option<Judgement>,
+    unprepared: BTreeMap<NodeId, String>,
+    removed: BTreeSet<(String, String)>,
+}
+
+fn fleet() -> FleetName {
+    FleetName::default_fleet()
+}
+
+fn id(number: usize) -> NodeId {
+    NodeId(Uuid::from_u128(number as u128 + 100))
+}
+
+fn canary_of_one() -> Policy {
+    Policy {
+        canary: Some(Canary::Size(Amount::Nodes(1))),
+        verify_s: Some(60),
+        ..Policy::default()
+    }
+}
+
+impl World {
+    /// All nodes serve v1, in three zones.
+    fn new(nodes: usize, policy: Option<Policy>) -> Self {
+        let mut world = Self {
+            state: ClusterState::default(),
+            stored: BTreeMap::new(),
+            index: 0,
+            now: START,
+            leading_since_ms: START,
+            evidence: None,
+            judgement: None,
+            unprepared: BTreeMap::new(),
+            removed: BTreeSet::new(),
+        };
+        world.found();
+        (0..nodes).for_each(|number| world.join(number));
+        world.publish(1, How::default()).expect("published");
+        world.obey();
+        let by = "maria".into();
+        world.done(Command::SetPolicy {
+            fleet: fleet(),
+            policy,
+            by,
+        });
+        world
+    }
+
+    fn found(&mut self) {
+        self.done(Command::Bootstrap {
+            group_id: Uuid::from_u128(1),
+            first_token: TokenRecord {
+                id: Uuid::from_u128(1),
+                name: "admin".into(),
+                role: Role::Admin,
+                sha256: Digest([7; 32]),
+                created_by: "bootstrap".into(),
+                expires_ms: None,
+            },
+        });
+        let (level, by) = (FEATURE_LEVEL, "admin".into());
+        self.done(Command::RaiseFeatureLevel { level, by });
+        self.done(Command::InstallLicense(LicenseRecord {
+            token: String::new(),
+            claims: Claims {
+                subscriber: "Acme".into(),
+                level: "business".into(),
+                max_nodes: 10_000,
+                features: Vec::new(),
+                not_before_ms: 0,
+                expires_ms: 2 * START,
+                grace_days: None,
+            },
+            installed_by: "admin".into(),
+            installed_ms: START,
+        }));
+    }
+
+    fn join(&mut self, number: usize) {
+        self.done(Command::RegisterNode(NodeRegistration {
+            node_id: id(number),
+            store_id: Uuid::nil(),
+            fleet: fleet(),
+            name: format!("gw-{number:04}"),
+            gateway_address: String::new(),
+            gossip_address: String::new(),
+            gateway: GatewayKind::Embedded,
+            gateway_version: String::new(),
+            version: String::new(),
+            lease_until_ms: 2 * START,
+        }));
+        // Neighbours by name share a zone, so that an order by name would not spread.
+        let labels = [("zone".to_owned(), format!("z{}", number / 2 % 3))].into();
+        self.done(Command::SetLabels {
+            node_id: id(number),
+            labels,
+        });
+    }
+
+    fn apply(&mut self, command: Command) -> Result<Applied, Rejected> {
+        self.index += 1;
+        let entry = LogEntry {
+            time_ms: self.now,
+            command,
+        };
+        let outcome = self.state.apply(self.index, &entry);
+        for key in outcome.changed {
+            match self.state.encode_record(&key) {
+                Some(value) => self.stored.insert(key.to_bytes(), value),
+                None => self.stored.remove(&key.to_bytes()),
+            };
+        }
+        outcome.result
+    }
+
+    fn done(&mut self, command: Command) -> Applied {
+        self.apply(command).expect("applied")
+    }
+
+    fn publish(&mut self, content: u8, how: How) -> Result<Applied, Rejected> {
+        let publication = Publication {
+            fleet: fleet(),
+            parent: self.state.newest_version(&fleet()).map(|it| it.digest),
+            digest: Digest([content; 32]),
+            body: Bytes::from_static(b"body"),
+            size_bytes: 4,
+            author: "maria".into(),
+            message: String::new(),
+        };
+        let (upload, how) = (None, Box::new(how));
+        self.apply(Command::PublishWith {
+            publication,
+            upload,
+            how,
+        })
+    }
+
+    fn steer(&mut self, action: Action) -> Result<Applied, Rejected> {
+        self.apply(Command::SteerRollout {
+            fleet: fleet(),
+            id: self.rollout().id,
+            action,
+            by: "jonas".into(),
+            attended: false,
+        })
+    }
+
+    fn rollout(&self) -> Arc<Rollout> {
+        self.state
+            .rollouts(&fleet())
+            .next()
+            .expect("a rollout")
+            .clone()
+    }
+
+    fn reason(&self) -> String {
+        let rollout = self.rollout();
+        rollout
+            .reason
+            .as_ref()
+            .map(Reason::to_string)
+            .unwrap_or_default()
+    }
+
+    fn active(&self) -> Vec<NodeRecord> {
+        let active = self
+            .state
+            .nodes()
+            .filter(|it| it.state == NodeState::Active);
+        active.cloned().collect()
+    }
+
+    /// The version that each active node serves.
+    fn serving(&self) -> Vec<u64> {
+        let version = |node: NodeRecord| node.applied.map_or(0, |it| it.number);
+        self.active().into_iter().map(version).collect()
+    }
+
+    fn events(&self, kind: EventKind) -> usize {
+        self.state.events().filter(|it| it.kind == kind).count()
+    }
+
+    fn set_state(&mut self, number: usize, to: NodeState) {
+        let node = self.state.node(id(number)).expect("a node");
+        self.done(Command::SetNodeState {
+            node_id: node.id,
+            from: node.state,
+            from_since_ms: node.state_since_ms,
+            to,
+            reason: String::new(),
+        });
+    }
+
+    /// The node follows its order, or refuses it. It never gets one that is older than what it has acknowledged.
+    fn answer(&mut self, node: &NodeRecord, refusal: Option<&str>) {
+        let order = self.state.order(node);
+        let known = node.applied.as_ref().map_or(0, |it| it.generation);
+        assert!(order.generation >= known, "{order:?} after {known}");
+        if order.generation == known {
+            assert_eq!(
+                node.applied.as_ref().map(|it| it.number),
+                Some(order.version)
+            );
+            return;
+        }
+        self.done(Command::AcknowledgeVersion {
+            node_id: node.id,
+            epoch: self.state.meta().epoch,
+            generation: order.generation,
+            number: order.version,
+            digest: Digest::default(),
+            rendered: Digest::default(),
+            refusal: refusal.map(Into::into),
+        });
+    }
+
+    fn obey(&mut self) {
+        for node in self.active() {
+            self.answer(&node, None);
+        }
+    }
+
+    /// The leader dies, and the next one has nothing but the stored records.
+    fn fail_over(&mut self) {
+        let stored = ClusterState::from_records(self.stored.clone()).expect("readable");
+        assert!(
+            stored.records().eq(self.state.records()),
+            "a change was not stored"
+        );
+        (self.state, self.leading_since_ms) = (stored, self.now);
+        (self.evidence, self.judgement) = (None, None);
+    }
+
+    /// What the leader would propose.
+    fn planned(&mut self) -> Option<Command> {
+        let rollout = self.state.latest_rollout(&fleet())?.clone();
+        if (self.evidence)
+            .take_if(|it| !rollout.is_judged() || !it.is_for(&rollout))
+            .is_some()
+        {
+            self.judgement = None;
+        }
+        if rollout.is_judged() {
+            let begin = || Evidence::begin(&rollout, self.leading_since_ms);
+            let evidence = self.evidence.get_or_insert_with(begin);
+            if evidence.advance(&self.state, self.now) {
+                self.judgement = Some(evidence.judge(&self.state, &rollout, &self.removed));
+            }
+        }
+        let prepared = rollout
+            .members()
+            .map(|it| (it.id, self.unprepared.get(&it.id).cloned()));
+        let seen = Seen {
+            prepared: &prepared.collect(),
+            judgement: self.judgement.as_ref(),
+            leading_since_ms: self.leading_since_ms,
+        };
+        let step = next_step(&rollout, &self.state, &seen, self.now)?;
+        Some(Command::AdvanceRollout {
+            fleet: fleet(),
+            id: rollout.id,
+            revision: rollout.revision,
+            step: Box::new(step),
+        })
+    }
+
+    /// Leader and nodes do all that needs no time.
+    fn settle(&mut self) {
+        self.obey();
+        while let Some(step) = self.planned() {
+            self.done(step);
+            self.obey();
+        }
+    }
+
+    fn report(&mut self, node: &NodeRecord, sample: Sample) {
+        let stream = SampleStream(Uuid::nil());
+        let served = node.applied.as_ref().map(|it| it.generation);
+        if let Some(evidence) = &mut self.evidence {
+            evidence.add(
+                (node.id, stream),
+                (&LiveSample::of(&sample), served),
+                self.now,
+            );
+        }
+        let (node_id, samples) = (node.id, vec![sample]);
+        self.done(Command::RecordStatistics {
+            node_id,
+            stream,
+            samples,
+        });
+    }
+
+    /// Time passes; `traffic` gets the version that a node serves.
+    fn run(&mut self, seconds: u64, mut traffic: impl FnMut(u64) -> Traffic) {
+        self.settle();
+        for _ in 0..seconds * 1_000 / SAMPLE_MS {
+            self.now += SAMPLE_MS;
+            for (node, version) in self.active().iter().zip(self.serving()) {
+                self.report(node, traffic(version).sample(self.now - SAMPLE_MS));
+            }
+            self.settle();
+        }
+    }
+
+    fn run_well(&mut self, seconds: u64) {
+        self.run(seconds, |_| Traffic::good());
+    }
+}

@@ -1,0 +1,137 @@
+//! Which node is to serve what. Every change of an order takes a new generation, also the way back.
+
+use super::{ClusterState, Transaction};
+use crate::rollout::Orders;
+use crate::{Change, FleetName, Member, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout};
+
+impl ClusterState {
+    /// The order that stands for a node.
+    pub fn order(&self, node: &NodeRecord) -> NodeOrder {
+        let own = self.own_order(node);
+        own.unwrap_or_else(|| self.base_order(&node.fleet))
+    }
+
+    /// The last version that reached the whole fleet, or was sent to all of it at once; 0 before the first.
+    pub fn completed_version(&self, fleet: &FleetName) -> u64 {
+        self.base_order(fleet).version
+    }
+
+    pub(crate) fn own_order(&self, node: &NodeRecord) -> Option<NodeOrder> {
+        self.orders.get(&node.fleet)?.nodes.get(&node.id).copied()
+    }
+
+    fn base_order(&self, fleet: &FleetName) -> NodeOrder {
+        match (self.orders.get(fleet), self.fleets.get(fleet)) {
+            (Some(orders), _) => orders.base,
+            (None, Some(fleet)) => NodeOrder {
+                version: fleet.newest,
+                generation: fleet.generation,
+                ..NodeOrder::default()
+            },
+            (None, None) => NodeOrder::default(),
+        }
+    }
+}
+
+impl Transaction<'_> {
+    /// Changes a fleet's orders, which from here on do not follow its newest version by themselves. `change` gets a fresh generation.
+    pub(super) fn change_orders(
+        &mut self,
+        fleet: &FleetName,
+        change: impl FnOnce(&mut Orders, u64),
+    ) -> u64 {
+        let base = self.state.base_order(fleet);
+        self.state.meta.generation += 1;
+        let generation = self.state.meta.generation;
+        let orders = self.state.orders.entry(fleet.clone());
+        let nodes = Default::default();
+        change(orders.or_insert(Orders { base, nodes }), generation);
+        self.changed(RecordKey::Orders(fleet.clone()));
+        generation
+    }
+
+    /// All nodes at once.
+    pub(super) fn order_all(&mut self, fleet: &FleetName, version: u64) {
+        self.change_orders(fleet, |orders, generation| {
+            orders.base.version = version;
+            orders.base.generation = generation;
+            orders.nodes.clear();
+        });
+    }
+
+    /// Tells nodes to make the rollout's change. The generation of their order.
+    pub(super) fn order_switch(&mut self, rollout: &Rollout, nodes: &[NodeId]) -> u64 {
+        for id in nodes {
+            // An earlier attempt's refusal is no answer to this order.
+            let has_refused = self.state.node(*id).is_some_and(|it| it.refusal.is_some());
+            if has_refused && let Ok(mut node) = self.node_mut(*id) {
+                node.refusal = None;
+            }
+        }
+        self.change_orders(&rollout.fleet, |orders, generation| {
+            let order = NodeOrder {
+                version: rollout.version,
+                generation,
+                restart: rollout.change == Change::Restart,
+                gateway: match rollout.change {
+                    Change::Gateway(kind) => Some(kind),
+                    _ => orders.base.gateway,
+                },
+            };
+            orders.nodes.extend(nodes.iter().map(|id| (*id, order)));
+        })
+    }
+
+    /// Returns the nodes that `is_meant` names to what they had before the rollout.
+    pub(super) fn order_back(&mut self, rollout: &Rollout, is_meant: impl Fn(&Member) -> bool) {
+        let members = rollout.batches.iter().flat_map(|it| &it.members);
+        let touched = members.filter(|it| (it.ordered.is_some() || it.carried) && is_meant(it));
+        let touched: Vec<_> = touched.map(|it| it.id).collect();
+        if touched.is_empty() {
+            return;
+        }
+        self.change_orders(&rollout.fleet, |orders, generation| {
+            let order = NodeOrder {
+                version: rollout.from,
+                generation,
+                restart: false,
+                gateway: match rollout.change {
+                    Change::Gateway(kind) => Some(kind.other()),
+                    _ => orders.base.gateway,
+                },
+            };
+            orders.nodes.extend(touched.iter().map(|id| (*id, order)));
+        });
+    }
+
+    /// Makes the rollout's change, or what was before it, that of the whole fleet. Nodes that have it keep their order, so they are
+    /// not asked again.
+    pub(super) fn order_fleet(&mut self, rollout: &Rollout, is_back: bool) {
+        let fleet = &rollout.fleet;
+        let gateway = match rollout.change {
+            Change::Gateway(kind) => Some(if is_back { kind.other() } else { kind }),
+            _ => None,
+        };
+        if let Some(gateway) = gateway {
+            self.state.fleet_gateways.insert(fleet.clone(), gateway);
+            self.changed(RecordKey::FleetGateway(fleet.clone()));
+        }
+        let known = self.state.nodes.clone();
+        self.change_orders(fleet, |orders, generation| {
+            let base = &mut orders.base;
+            base.version = if is_back {
+                rollout.from
+            } else {
+                rollout.version
+            };
+            base.generation = generation;
+            base.gateway = gateway.or(base.gateway);
+            let own = std::mem::take(&mut orders.nodes).into_iter();
+            let same = own.filter(|(id, order)| {
+                (order.version, order.gateway) == (base.version, base.gateway)
+                    && known.contains_key(id)
+            });
+            orders.nodes = same.collect();
+        });
+    }
+}

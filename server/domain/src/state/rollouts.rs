@@ -1,0 +1,280 @@
+//! How rollouts begin, and how many are kept.
+
+use std::sync::Arc;
+
+use super::{ClusterState, Transaction, plural};
+use crate::{
+    Applied, Change, Digest, EventKind, FleetName, GatewayKind, How, NodeId, Phase, Publication,
+    Reason, RecordKey, Rejected, Rollout, plan_batches,
+};
+
+/// Of each fleet. Up to half of them are kept beyond their turn, because their content is refused.
+const MAX_KEPT: usize = 50;
+
+impl ClusterState {
+    /// A fleet's rollouts, newest first.
+    pub fn rollouts(&self, fleet: &FleetName) -> impl Iterator<Item = &Arc<Rollout>> {
+        let all = self
+            .rollouts
+            .range((fleet.clone(), 0)..=(fleet.clone(), u64::MAX));
+        all.rev().map(|(_, rollout)| rollout)
+    }
+
+    pub fn rollout(&self, fleet: &FleetName, id: u64) -> Option<&Arc<Rollout>> {
+        self.rollouts.get(&(fleet.clone(), id))
+    }
+
+    /// The fleet's newest rollout, unless a version went to all nodes at once since.
+    pub fn latest_rollout(&self, fleet: &FleetName) -> Option<&Arc<Rollout>> {
+        self.rollouts(fleet).next().filter(|it| it.is_latest)
+    }
+
+    /// The newest attempt to roll a version out in stages.
+    pub fn rollout_of(&self, fleet: &FleetName, version: u64) -> Option<&Arc<Rollout>> {
+        (self.rollouts(fleet)).find(|it| it.change == Change::Version && it.version == version)
+    }
+
+    /// Where a staged rollout would go back to, or has: always possible, whatever a check would say today.
+    pub fn way_back(&self, fleet: &FleetName) -> Option<u64> {
+        let latest = self.latest_rollout(fleet)?;
+        let completed = self.completed_version(fleet);
+        match self.fleet(fleet)?.newest == completed {
+            true => (latest.change == Change::Version).then_some(latest.from),
+            false => Some(completed),
+        }
+    }
+
+    /// Whether a publication goes to all nodes at once, or why it goes nowhere.
+    fn goes_at_once(&self, asked: &Publication, how: &How) -> Result<bool, Rejected> {
+        let fleet = &asked.fleet;
+        let completed = self.version(fleet, self.completed_version(fleet));
+        let has_served = |number| {
+            let rollout = self.rollout_of(fleet, number);
+            rollout.is_none_or(|it| it.phase == Phase::Complete)
+        };
+        if how.back_to.is_some_and(has_served)
+            || completed.is_some_and(|it| it.digest == asked.digest)
+        {
+            return Ok(true);
+        }
+        if let Some(failed) =
+            (self.rollouts(fleet)).find(|it| it.barred && it.digest == asked.digest)
+        {
+            return Err(Rejected::FailedContent {
+                version: failed.version,
+                reason: failed
+                    .reason
+                    .as_ref()
+                    .map(Reason::to_string)
+                    .unwrap_or_default(),
+                retry: failed.command("retry"),
+            });
+        }
+        self.expect_unfrozen(fleet, how)?;
+        let is_staged = self.policy(fleet).is_some()
+            || how.wants_stages()
+            || self.latest_rollout(fleet).is_some_and(|it| !it.is_over());
+        // Before the first version there is nothing to compare with, and nothing to go back to.
+        Ok(completed.is_none() || !is_staged)
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn apply_publish(
+        &mut self,
+        asked: &Publication,
+        how: &How,
+    ) -> Result<Applied, Rejected> {
+        let fleet = &asked.fleet;
+        let at_once = self.state.goes_at_once(asked, how)?;
+        self.state.expect_parent(asked)?;
+        if !at_once {
+            // So that the nodes stay where they are.
+            self.change_orders(fleet, |_, _| {});
+            let (number, _) = self.add_published(asked);
+            let what = (Change::Version, number, asked.digest);
+            return Ok(Applied::RollingOut {
+                number,
+                digest: asked.digest,
+                rollout: self.begin_rollout(fleet, what, how, &asked.author),
+            });
+        }
+        let (number, generation) = self.add_published(asked);
+        if self.state.orders.contains_key(fleet) {
+            self.give_way(asked, how, number);
+            self.order_all(fleet, number);
+        }
+        Ok(Applied::Published {
+            number,
+            digest: asked.digest,
+            generation,
+        })
+    }
+
+    /// The rollouts' part in a version that goes to all nodes at once. Who goes back has a reason, which a repeated pipeline must not undo.
+    fn give_way(&mut self, asked: &Publication, how: &How, number: u64) {
+        let rollouts = self.state.rollouts(&asked.fleet);
+        let touched =
+            rollouts.filter(|it| it.is_latest || (it.barred && it.digest == asked.digest));
+        for mut rollout in touched.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
+            let is_live = rollout.is_under_way() || rollout.is_watched();
+            if rollout.digest == asked.digest {
+                rollout.barred = false;
+            } else if how.back_to.is_some() && is_live && rollout.change == Change::Version {
+                rollout.barred = true;
+                let by = asked.author.clone();
+                rollout.reason = Some(Reason::Aborted { by });
+            }
+            self.supersede(rollout, &format!("v{number}"));
+        }
+    }
+
+    pub(super) fn apply_begin_rollout(
+        &mut self,
+        fleet: &FleetName,
+        gateway: Option<GatewayKind>,
+        how: &How,
+        by: &str,
+    ) -> Result<Applied, Rejected> {
+        self.state.expect_fleet(fleet)?;
+        self.state.expect_unfrozen(fleet, how)?;
+        if let Some(other) = self.state.latest_rollout(fleet).filter(|it| !it.is_over()) {
+            return Err(Rejected::RolloutState(format!(
+                "{} is still being rolled out: wait for it, or end it with `{}`",
+                other.subject(),
+                other.command("abort")
+            )));
+        }
+        let number = self.state.completed_version(fleet);
+        let Some(version) = self.state.version(fleet, number) else {
+            let text = format!("fleet {fleet} has no version yet: publish one first");
+            return Err(Rejected::RolloutState(text));
+        };
+        let change = gateway.map_or(Change::Restart, Change::Gateway);
+        let id = self.begin_rollout(fleet, (change, number, version.digest), how, by);
+        Ok(Applied::Rollout { id })
+    }
+
+    /// Takes the place of the rollout before. Of that one's nodes all but the canaries go back first, so that there are never orders
+    /// for three versions.
+    pub(super) fn begin_rollout(
+        &mut self,
+        fleet: &FleetName,
+        (change, version, digest): (Change, u64, Digest),
+        how: &How,
+        author: &str,
+    ) -> u64 {
+        let before = self
+            .state
+            .rollouts(fleet)
+            .next()
+            .map(|it| Rollout::clone(it));
+        let id = before.as_ref().map_or(1, |it| it.id + 1);
+        let before = before.filter(|it| it.is_latest);
+        let half_done = before.as_ref().filter(|it| {
+            it.change == Change::Version && (it.is_under_way() || it.phase == Phase::Halted)
+        });
+        let canaries = half_done.map(canaries).unwrap_or_default();
+        let plan = plan_batches(self.state, (fleet, change), how, &canaries);
+        let rollout = Rollout {
+            fleet: fleet.clone(),
+            id,
+            revision: 0,
+            change,
+            version,
+            digest,
+            from: self.state.completed_version(fleet),
+            author: author.into(),
+            how: how.clone(),
+            rules: plan.rules,
+            batches: plan.batches,
+            at: 0,
+            phase: Phase::Preparing,
+            since_ms: self.now,
+            started_ms: self.now,
+            ended_ms: None,
+            watched_until_ms: None,
+            reason: None,
+            accepted: Vec::new(),
+            barred: false,
+            is_latest: true,
+        };
+        if let Some(half_done) = half_done {
+            let is_carried = |id| rollout.members().any(|it| it.carried && it.id == id);
+            self.order_back(half_done, |it| {
+                !canaries.contains(&it.id) || !is_carried(it.id)
+            });
+        }
+        if let Some(before) = before {
+            self.supersede(before, &rollout.subject());
+        }
+        self.tell(&rollout, EventKind::RolloutStarted, beginning(&rollout));
+        self.keep_rollout(rollout);
+        self.keep_few_rollouts(fleet);
+        id
+    }
+
+    fn supersede(&mut self, mut rollout: Rollout, by: &str) {
+        rollout.is_latest = false;
+        rollout.watched_until_ms = None;
+        if !rollout.is_over() {
+            if rollout.phase == Phase::RollingBack {
+                rollout.phase = Phase::RolledBack;
+            } else {
+                rollout.phase = Phase::Superseded;
+                let text = format!("the rollout of {} gave way to {by}", rollout.subject());
+                self.tell(&rollout, EventKind::RolloutAdvanced, text);
+            }
+            rollout.ended_ms = Some(self.now);
+        }
+        self.keep_rollout(rollout);
+    }
+
+    pub(super) fn tell(&mut self, rollout: &Rollout, kind: EventKind, text: String) {
+        let event = self.event(kind, text);
+        event.fleet(&rollout.fleet).version(rollout.version);
+    }
+
+    pub(super) fn keep_rollout(&mut self, mut rollout: Rollout) {
+        rollout.revision += 1;
+        let (fleet, id) = (rollout.fleet.clone(), rollout.id);
+        self.changed(RecordKey::Rollout(fleet.clone(), id));
+        self.state.rollouts.insert((fleet, id), Arc::new(rollout));
+    }
+
+    pub(super) fn forget_rollout(&mut self, fleet: &FleetName, id: u64) {
+        self.state.rollouts.remove(&(fleet.clone(), id));
+        self.changed(RecordKey::Rollout(fleet.clone(), id));
+    }
+
+    fn keep_few_rollouts(&mut self, fleet: &FleetName) {
+        let all: Vec<_> = self.state.rollouts(fleet).collect();
+        if all.len() <= MAX_KEPT {
+            return;
+        }
+        let spares_barred = all.iter().filter(|it| it.barred).count() <= MAX_KEPT / 2;
+        let oldest = all.iter().rev().find(|it| !(it.barred && spares_barred));
+        if let Some(id) = oldest.map(|it| it.id) {
+            self.forget_rollout(fleet, id);
+        }
+    }
+}
+
+/// Those that have an order for another version than the last completed one.
+fn canaries(rollout: &Rollout) -> Vec<NodeId> {
+    let first = rollout.batches.first().filter(|_| rollout.rules.has_canary);
+    let members = first.into_iter().flat_map(|it| it.members());
+    let switched = members.filter(|it| it.ordered.is_some() || it.carried);
+    switched.map(|it| it.id).collect()
+}
+
+fn beginning(rollout: &Rollout) -> String {
+    let (author, subject) = (&rollout.author, rollout.subject());
+    let nodes = plural(rollout.members().count(), "node");
+    let steps = match (&rollout.how.urgent, rollout.batches.len()) {
+        (Some(reason), _) => format!(" without a canary: {reason}"),
+        (None, ..=1) => String::new(),
+        (None, steps) => format!(" in {steps} steps"),
+    };
+    format!("{author} started rolling out {subject} to {nodes}{steps}")
+}
