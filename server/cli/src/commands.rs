@@ -7,8 +7,10 @@ use serde::Serialize;
 use super::{
     Client, Output, audit, bundle,
     client::{ApiClient, Ask},
-    clock, configuration, feature_level, keyring, logs, looking,
-    members::{self, Fleets, Managers},
+    clock, configuration, feature_level,
+    fleets::Fleets,
+    keyring, logs, looking,
+    members::{self, Managers},
     nodes, rollout, secret, status, tokens, watch,
 };
 
@@ -26,7 +28,7 @@ pub enum Command {
         #[command(flatten)]
         watch: watch::Watch,
     },
-    /// Fleets, which are named sets of nodes that share one configuration: list, create, remove
+    /// Fleets, which are named sets of nodes that share one configuration: list, create, remove, policy, freeze, unfreeze, gateway
     #[command(subcommand)]
     Fleets(Fleets),
     /// Nodes, by name or id: list, show, drain, undrain, restart, remove, log
@@ -40,8 +42,15 @@ pub enum Command {
     /// Configuration versions: publish, adopt, check, list, show, diff, rollback, export, wait
     #[command(subcommand)]
     Config(configuration::Config),
-    /// Show each node's progress with its fleet's newest version
-    Rollout(rollout::RolloutOf),
+    /// Show each node's progress with its fleet's newest version; staged rollouts: list, show, watch, pause, resume, approve,
+    /// abort, retry
+    #[command(args_conflicts_with_subcommands = true)]
+    Rollout {
+        #[command(subcommand)]
+        command: Option<rollout::Rollouts>,
+        #[command(flatten)]
+        of: rollout::RolloutOf,
+    },
     /// List events, newest last
     Events(looking::Events),
     /// Show requests, errors, latency and bytes by endpoint, and calls by backend, for the last hour or another range
@@ -83,13 +92,16 @@ pub async fn run(command: Command, options: &Client) -> anyhow::Result<()> {
             let command = command.unwrap_or(Managers::List(watch));
             members::managers(&client, command, output).await
         }
-        Command::Fleets(command) => members::fleets(&client, command, output).await,
+        Command::Fleets(command) => command.run(&client, output).await,
         Command::Nodes { command, list } => match command {
             None => list.run(&client, output).await,
             Some(command) => command.run(&client, output).await,
         },
         Command::Config(config) => config.run(&client, output).await,
-        Command::Rollout(rollout) => rollout.run(&client, output).await,
+        Command::Rollout { command, of } => match command {
+            None => of.run(&client, output).await,
+            Some(command) => command.run(&client, output).await,
+        },
         Command::Token(token) => token.run(&client, output).await,
         Command::Clock(clock) => clock.run(&client, output).await,
         Command::FeatureLevel(level) => level.run(&client, output).await,

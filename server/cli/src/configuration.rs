@@ -2,13 +2,11 @@
 
 mod back;
 mod lost;
+mod new;
 mod publish;
 mod wait;
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::Subcommand;
@@ -24,50 +22,25 @@ use super::{
     commands::{encode, read},
     hint::hint,
     members::{STALE, all_fleets},
-    nodes,
     output::write_to,
     refused::Refused,
+    rollout::{self, Patience},
     tables,
     watch::Watch,
 };
-use publish::{After, changes, publish, secrets, tell};
+use new::{Adopt, Publish};
+use publish::{After, changes, secrets, tell};
 
 #[derive(Subcommand)]
 pub enum Config {
     /// Publish a KrakenD configuration as the fleet's next version
-    Publish {
-        /// The configuration; `-` reads standard input
-        file: PathBuf,
-        /// Fleet to use
-        #[arg(long, default_value = "default")]
-        fleet: String,
-        /// Description for the list of versions
-        #[arg(short, long, default_value = "", hide_default_value = true)]
-        message: String,
-        /// Version that your edit is based on, by number or digest; publishing fails if there is a newer one
-        /// [default: the newest]
-        #[arg(long, value_name = "VERSION")]
-        parent: Option<String>,
-        /// Remove endpoints without asking; there is never a prompt without a terminal
-        #[arg(short, long)]
-        yes: bool,
-        #[command(flatten)]
-        after: After,
-    },
+    ///
+    /// It goes to all nodes at once, unless the fleet has a policy (`fleets policy`) or rollout flags are given. These change the
+    /// policy for this one publication.
+    Publish(Publish),
     /// Publish the configuration that a node has and its fleet has not: its file where somebody changed it by hand, its own before the
     /// fleet's first version
-    Adopt {
-        /// Name, id, or the first digits of the id
-        node: String,
-        /// Description for the list of versions [default: names the node]
-        #[arg(short, long)]
-        message: Option<String>,
-        /// Version that it follows, by number or digest [default: the one that the node serves]
-        #[arg(long, value_name = "VERSION")]
-        parent: Option<String>,
-        #[command(flatten)]
-        after: After,
-    },
+    Adopt(Adopt),
     /// Check a configuration without publishing it
     Check {
         /// The configuration; `-` reads standard input
@@ -150,16 +123,17 @@ pub enum Config {
     /// Wait until every running node of the fleet has applied a version
     ///
     /// Exits with 0 when all have it, with 3 as soon as a gateway refuses it (the reason is printed), and with 4 when the
-    /// time is over.
+    /// time is over. A staged rollout is followed to its end: 3 also when it is rolled back, halted or aborted, and 5 when
+    /// another publication takes its place.
     Wait {
         /// Number of the version [default: the newest]
         number: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
-        /// How long to wait, for example 90s or 10m
-        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
-        timeout: u64,
+        /// How long to wait, for example 90s or 10m [default: no limit for a staged rollout, else 5m]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        timeout: Option<u64>,
     },
 }
 
@@ -175,7 +149,7 @@ impl Config {
 
     fn fleet(&self) -> &str {
         match self {
-            Self::Publish { fleet, .. }
+            Self::Publish(Publish { fleet, .. })
             | Self::Check { fleet, .. }
             | Self::List { fleet, .. }
             | Self::Show { fleet, .. }
@@ -184,56 +158,14 @@ impl Config {
             | Self::Export { fleet, .. }
             | Self::Wait { fleet, .. } => fleet,
             // The node names it.
-            Self::Adopt { .. } => "",
+            Self::Adopt(_) => "",
         }
     }
 
     async fn carry_out(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
         match self {
-            Self::Publish {
-                file,
-                fleet,
-                message,
-                parent,
-                yes,
-                after,
-            } => {
-                let body = read(&file)?;
-                let parent = match output {
-                    // Whoever thinks about the question must not undo what comes meanwhile.
-                    Output::Table => Some(match parent {
-                        Some(parent) => parent,
-                        None => lost::newest_digest(client, &fleet).await?,
-                    }),
-                    Output::Json | Output::Yaml => parent,
-                };
-                if output == Output::Table {
-                    lost::tell(client, (&body, &fleet), yes || !lost::may_ask(output)).await?;
-                }
-                let asked = (body, fleet.as_str(), message.as_str());
-                let published = publish(client, asked, parent.as_deref()).await?;
-                tell(client, (&fleet, &published), "", after, output).await
-            }
-            Self::Adopt {
-                node,
-                message,
-                parent,
-                after,
-            } => {
-                let node = nodes::find(client, &node).await?;
-                let ask = Ask {
-                    path: nodes::path(&node, "/document"),
-                    ..Ask::default()
-                };
-                let body = client.ask(ask).await?;
-                let message = message.unwrap_or_else(|| format!("adopted from {}", node.name));
-                let asked = (body, node.fleet.as_str(), message.as_str());
-                // Its file was made from that one, and knows nothing of what came later.
-                let parent = parent.or(node.applied_digest);
-                let published = publish(client, asked, parent.as_deref()).await?;
-                let note = format!(": what {} had", node.name);
-                tell(client, (&node.fleet, &published), &note, after, output).await
-            }
+            Self::Publish(publish) => publish.run(client, output).await,
+            Self::Adopt(adopt) => adopt.run(client, output).await,
             Self::Check { file, fleet } => check(client, &file, &fleet, output).await,
             Self::List {
                 fleet,
@@ -262,6 +194,7 @@ impl Config {
                         "secrets hidden from your role: {hidden}. This copy cannot be published; operators get a complete one with `config export`"
                     );
                 }
+                back::note_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
             Self::Diff {
@@ -277,7 +210,10 @@ impl Config {
                 output.print(&diff, |diff| match unified {
                     true => diff.unified.trim_end().to_owned(),
                     false => changes(diff),
-                })
+                })?;
+                let takes_newest = if file.is_some() { from } else { to }.is_none();
+                back::note_newest(client, &fleet, takes_newest).await;
+                Ok(())
             }
             Self::Rollback {
                 to,
@@ -291,25 +227,40 @@ impl Config {
                     None => back::last_good(client, &fleet, !yes && lost::may_ask(output)).await?,
                 };
                 let body = serde_json::json!({ "to": to, "message": message });
-                let path = format!("/v1/fleets/{}/rollback", encode(&fleet));
+                // A version that never served is rolled out like a new one, which a freeze may stop.
+                let attended = match rollout::is_attended() {
+                    true => "?attended=true",
+                    false => "",
+                };
+                let path = format!("/v1/fleets/{}/rollback{attended}", encode(&fleet));
                 let done = client.ask(Ask::post(path, &body)).await?;
                 let done: api::Published = serde_json::from_slice(&done)?;
                 let note = format!(": the content of v{to} again");
-                tell(client, (&fleet, &done), &note, after, output).await
+                tell(client, (&fleet, &done), &note, after, output).await?;
+                after.wait(client, (&fleet, &done), output).await
             }
             Self::Export {
                 number,
                 fleet,
                 file,
-            } => export(client, &fleet, number, file.as_deref()).await,
+            } => {
+                export(client, &fleet, number, file.as_deref()).await?;
+                back::note_newest(client, &fleet, number.is_none()).await;
+                Ok(())
+            }
             Self::Wait {
                 number,
                 fleet,
                 timeout,
             } => {
                 let number = number_or_newest(client, &fleet, number).await?;
-                let limit = Duration::from_secs(timeout);
-                wait::run(client, (&fleet, number), limit, output).await
+                wait::run(
+                    client,
+                    (&fleet, number),
+                    Patience::from_now(timeout),
+                    output,
+                )
+                .await
             }
         }
     }

@@ -8,7 +8,10 @@ use serde_json::Value;
 use super::{client::ApiClient, commands::encode, hint::hint, members};
 
 /// What the trail says that was done, as the group's state words it.
-const ACTIONS: [&str; 33] = [
+const ACTIONS: [&str; 43] = [
+    "abort-rollout",
+    "approve-rollout",
+    "change-gateway",
     "confirm-clock",
     "create-fleet",
     "create-join-token",
@@ -16,11 +19,13 @@ const ACTIONS: [&str; 33] = [
     "drain-node",
     "enroll-manager",
     "enroll-node",
+    "freeze-fleet",
     "install-gossip-key",
     "install-license",
     "invite-manager",
     "move-manager",
     "node-left",
+    "pause-rollout",
     "promote-manager",
     "publish",
     "raise-feature-level",
@@ -32,14 +37,19 @@ const ACTIONS: [&str; 33] = [
     "remove-manager",
     "remove-node",
     "reset-clock",
+    "restart-fleet",
     "restart-gateway",
     "restore-group",
+    "resume-rollout",
+    "retry-rollout",
     "revoke-join-token",
     "revoke-token",
     "rollback",
     "rotate-secret",
+    "set-policy",
     "transfer-leadership",
     "undrain-node",
+    "unfreeze-fleet",
     "use-gossip-key",
     "write",
 ];

@@ -48,7 +48,7 @@ impl Trouble {
 }
 
 /// A conflict passes: a node has no session while the leader changes.
-fn is_lasting(error: &anyhow::Error) -> bool {
+pub fn is_lasting(error: &anyhow::Error) -> bool {
     const PASSING: [StatusCode; 2] = [StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS];
     let refused = error.downcast_ref::<Refused>();
     let lasts = |it: &Refused| it.status.is_client_error() && !PASSING.contains(&it.status);

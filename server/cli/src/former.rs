@@ -56,6 +56,6 @@ mod tests {
             next_cursor: None,
             former: all,
         };
-        assert!(nodes::table(&list).contains("krakend_b"));
+        assert!(nodes::list::table(&list).contains("krakend_b"));
     }
 }

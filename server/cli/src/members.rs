@@ -1,6 +1,5 @@
 use anyhow::bail;
 use clap::Subcommand;
-use http::Method;
 use krakend_api as api;
 use krakend_settings::parse_duration;
 
@@ -38,34 +37,6 @@ pub enum Managers {
         /// Name or id [default: the most up-to-date one]
         manager: Option<String>,
     },
-}
-
-#[derive(Subcommand)]
-pub enum Fleets {
-    /// Fleets with their newest version and number of nodes
-    List(Watch),
-    /// Create a fleet; nodes join it with a join token that names it
-    Create {
-        /// 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
-        name: String,
-        /// Gateway to check configurations against until the fleet has nodes
-        #[arg(long, value_enum)]
-        gateway: Option<Gateway>,
-    },
-    /// Remove a fleet that has no nodes, with its versions and join tokens
-    Remove {
-        /// Its name
-        name: String,
-    },
-}
-
-/// What serves the traffic on nodes.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub enum Gateway {
-    /// A real KrakenD
-    Krakend,
-    /// The gateway inside krakend-node
-    Embedded,
 }
 
 /// `managers …`
@@ -107,40 +78,6 @@ pub async fn managers(client: &ApiClient, command: Managers, output: Output) -> 
     }
 }
 
-/// `fleets …`
-pub async fn fleets(client: &ApiClient, command: Fleets, output: Output) -> anyhow::Result<()> {
-    match command {
-        Fleets::List(watch) => {
-            watch
-                .show(output, || async {
-                    output.text(&all_fleets(client, "").await?, tables::fleets)
-                })
-                .await
-        }
-        Fleets::Create { name, gateway } => {
-            let gateway = match gateway {
-                None => "",
-                Some(Gateway::Krakend) => "?gateway=krakend",
-                Some(Gateway::Embedded) => "?gateway=embedded",
-            };
-            let ask = Ask {
-                method: Method::PUT,
-                path: format!("/v1/fleets/{}{gateway}", encode(&name)),
-                ..Ask::default()
-            };
-            client.ask(ask).await?;
-            let text =
-                format!("fleet {name} is ready; add nodes with `token create-join --fleet {name}`");
-            output.done("create-fleet", &name, &text)
-        }
-        Fleets::Remove { name } => {
-            delete(client, &format!("/v1/fleets/{}", encode(&name))).await?;
-            let text = format!("removed fleet {name} with its versions and join tokens");
-            output.done("remove-fleet", &name, &text)
-        }
-    }
-}
-
 /// As a manager has them that may have no leader.
 pub const STALE: &str = "&consistency=stale";
 
@@ -161,6 +98,14 @@ pub async fn all_fleets(client: &ApiClient, read: &str) -> anyhow::Result<api::F
             return Ok(all);
         }
     }
+}
+
+/// One fleet by its name.
+pub async fn fleet(client: &ApiClient, name: &str) -> anyhow::Result<api::Fleet> {
+    let all = all_fleets(client, "").await?;
+    is_one_of(&all, name)?;
+    let found = all.fleets.into_iter().find(|it| it.name == name);
+    Ok(found.unwrap_or_default())
 }
 
 /// Refuses a name that no fleet has: an empty list would say that there is one.
@@ -187,11 +132,6 @@ fn invitation(made: &api::ManagerInvitation) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tokio::{
-        io::{AsyncReadExt, AsyncWriteExt},
-        net::TcpListener,
-    };
-
     use super::*;
 
     fn page(name: &str, next: Option<&str>) -> String {
@@ -208,36 +148,17 @@ mod tests {
 
     #[tokio::test]
     async fn fleets_are_read_to_the_last_page() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("an address");
-        let manager = async move {
-            let pages = [
-                ("?limit=1000 HTTP", page("a", Some("a"))),
-                ("?limit=1000&cursor=a HTTP", page("b", None)),
-            ];
-            for (asked, body) in pages {
-                let (mut stream, _) = listener.accept().await.expect("a connection");
-                let mut request = [0; 4096];
-                let length = stream.read(&mut request).await.expect("a request");
-                let request = String::from_utf8_lossy(&request[..length]);
-                assert!(request.contains(asked), "{request}");
-                let length = body.len();
-                let answer = format!(
-                    "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
-                );
-                stream.write_all(answer.as_bytes()).await.expect("sent");
-            }
-        };
-        let profiles = tempfile::NamedTempFile::new().expect("no profiles");
-        let client = ApiClient::new(&super::super::Client {
-            server: vec![format!("http://{address}")],
-            token: Some("t".into()),
-            config: Some(profiles.path().into()),
-            ..Default::default()
-        });
-        let client = client.expect("a client");
-        let (all, ()) = tokio::join!(all_fleets(&client, ""), manager);
+        let pages = [page("a", Some("a")), page("b", None)];
+        let (client, asked) = crate::made::manager(pages.map(|it| ("200 OK", it)).into()).await;
+        let all = all_fleets(&client, "").await;
         let all = all.expect("read").fleets.into_iter().map(|it| it.name);
         assert_eq!(all.collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(
+            asked.try_iter().collect::<Vec<_>>(),
+            [
+                "GET /v1/fleets?limit=1000 HTTP/1.1",
+                "GET /v1/fleets?limit=1000&cursor=a HTTP/1.1"
+            ]
+        );
     }
 }

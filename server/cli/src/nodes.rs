@@ -1,5 +1,7 @@
 //! `nodes …`: single nodes by name or id.
 
+mod labels;
+pub mod list;
 mod shown;
 
 use std::time::Duration;
@@ -12,33 +14,18 @@ use super::{
     Output,
     client::{ApiClient, Ask},
     commands::{delete, encode},
-    former,
     hint::hint,
-    logs, members,
-    table::{Cell, Paint, Table},
-    tables::{one_decimal, or_dash, word},
+    logs,
+    rollout::{self, Start, Wait},
+    tables::word,
     watch::Watch,
 };
+pub use list::List;
 use shown::{removed, shown};
 
 const PAGE: usize = 1_000;
 /// The new gateway has to become healthy first.
 const RESTART_WITHIN: Duration = Duration::from_secs(60);
-
-#[derive(clap::Args)]
-pub struct List {
-    /// Only those of one fleet
-    #[arg(long)]
-    fleet: Option<String>,
-    /// Only those in this state
-    #[arg(long, value_parser = ["active", "unreachable", "down", "removed"])]
-    state: Option<String>,
-    /// Only nodes whose name, id or gateway address contains this
-    #[arg(short = 'q', long, value_name = "TEXT")]
-    query: Option<String>,
-    #[command(flatten)]
-    watch: Watch,
-}
 
 #[derive(Subcommand)]
 pub enum Nodes {
@@ -64,10 +51,21 @@ pub enum Nodes {
         /// Name, id, or the first digits of the id
         node: String,
     },
-    /// Restart a node's gateway without losing a request; returns when it serves
+    /// Restart the gateway of a node, or those of a fleet, without losing a request
+    ///
+    /// For one node it returns when the gateway serves. For a fleet it starts a rollout, which goes as the fleet's policy says,
+    /// or else node after node.
     Restart {
         /// Name, id, or the first digits of the id
-        node: String,
+        #[arg(required_unless_present = "fleet", conflicts_with_all = ["fleet", "wait", "timeout", "now", "reason", "PolicyFlags"])]
+        node: Option<String>,
+        /// Restart all nodes of this fleet
+        #[arg(long)]
+        fleet: Option<String>,
+        #[command(flatten)]
+        wait: Wait,
+        #[command(flatten)]
+        start: Box<Start>,
     },
     /// Remove a node and free its seat; a node that is still running rejoins if a seat is free
     Remove {
@@ -105,18 +103,14 @@ impl Nodes {
                 let text = format!("{} takes traffic again", node.name);
                 output.done("undrain-node", &node.name, &text)
             }
-            Self::Restart { node } => {
-                let node = find(client, &node).await?;
-                let ask = Ask {
-                    within: RESTART_WITHIN,
-                    ..Ask::post(path(&node, "/restart"), &serde_json::json!({}))
-                };
-                let done: api::NodeRestart = serde_json::from_slice(&client.ask(ask).await?)?;
-                output.print(&done, |done| {
-                    let within = done.took_ms.map(|ms| format!(" within {ms} ms"));
-                    let within = within.unwrap_or_default();
-                    format!("restarted the gateway of {}{within}", node.name)
-                })
+            Self::Restart {
+                node: Some(node), ..
+            } => restart(client, &node, output).await,
+            Self::Restart {
+                fleet, wait, start, ..
+            } => {
+                let fleet = fleet.unwrap_or_default();
+                rollout::begin(client, (&fleet, None), (&start, wait), output).await
             }
             Self::Remove { node } => {
                 let node = find(client, &node).await?;
@@ -129,56 +123,18 @@ impl Nodes {
     }
 }
 
-impl List {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let is_narrowed = self.fleet.is_some() || self.state.is_some() || self.query.is_some();
-        let (fleet, state) = (self.fleet, self.state);
-        let wanted = self.query.map(|text| format!("&q={}", encode(&text)));
-        let wanted = wanted.unwrap_or_default();
-        self.watch
-            .show(output, || async {
-                let mut nodes = pages(client, &wanted).await?;
-                nodes.sort_by(|a, b| (&a.fleet, &a.name).cmp(&(&b.fleet, &b.name)));
-                nodes.retain(|node| {
-                    let fleet = fleet.as_ref().is_none_or(|fleet| *fleet == node.fleet);
-                    fleet
-                        && state
-                            .as_ref()
-                            .is_none_or(|state| *state == word(node.state))
-                });
-                let mut removed = match state.as_deref() {
-                    Some("removed") => former::all(client, &wanted).await?,
-                    _ => Vec::new(),
-                };
-                removed.retain(|node| fleet.as_ref().is_none_or(|fleet| *fleet == node.fleet));
-                if let Some(fleet) = fleet.as_ref().filter(|_| nodes.is_empty()) {
-                    members::must_exist(client, fleet).await?;
-                }
-                let list = api::NodeList {
-                    nodes,
-                    next_cursor: None,
-                    former: removed,
-                };
-                output.text(&list, |list| {
-                    match is_narrowed && list.nodes.is_empty() && list.former.is_empty() {
-                        true => "no nodes match; `nodes` lists them all".into(),
-                        false => table(list),
-                    }
-                })
-            })
-            .await
-    }
-}
-
-impl Default for List {
-    fn default() -> Self {
-        Self {
-            fleet: None,
-            state: None,
-            query: None,
-            watch: Watch { watch: None },
-        }
-    }
+async fn restart(client: &ApiClient, node: &str, output: Output) -> anyhow::Result<()> {
+    let node = find(client, node).await?;
+    let ask = Ask {
+        within: RESTART_WITHIN,
+        ..Ask::post(path(&node, "/restart"), &serde_json::json!({}))
+    };
+    let done: api::NodeRestart = serde_json::from_slice(&client.ask(ask).await?)?;
+    output.print(&done, |done| {
+        let within = done.took_ms.map(|ms| format!(" within {ms} ms"));
+        let within = within.unwrap_or_default();
+        format!("restarted the gateway of {}{within}", node.name)
+    })
 }
 
 /// All nodes, page by page.
@@ -269,90 +225,10 @@ pub fn log_lines(lines: &[api::NodeLogLine]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// What is to be known of a node's state, in few words.
-fn state(node: &api::Node) -> Cell {
-    let mut words = vec![word(node.state)];
-    let living = matches!(
-        node.state,
-        api::NodeState::Active | api::NodeState::Unreachable
-    );
-    let notes = [
-        (node.draining_since.is_some() && living, "draining"),
-        (node.ready == Some(false), "not ready"),
-        (node.refusal.is_some() && living, "refuses"),
-        (node.drift.is_some(), "drift"),
-        (node.gossip_blocked_since.is_some(), "gossip blocked"),
-        (node.free_version_since.is_some(), "free version"),
-        (node.duplicate_since.is_some(), "duplicate id"),
-    ];
-    words.extend(notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
-    let paint = match node.state {
-        api::NodeState::Active if words.len() == 1 => Some(Paint::Good),
-        api::NodeState::Active | api::NodeState::Unreachable => Some(Paint::Warning),
-        api::NodeState::Down => Some(Paint::Bad),
-        api::NodeState::Removed => None,
-    };
-    Cell::painted(words.join(", "), paint)
-}
-
-pub(super) fn table(list: &api::NodeList) -> String {
-    let mut table = Table::new(&[
-        "name", "state", "fleet", "version", "desired", "req/s", "p99 ms", "gateway", "address",
-        "id",
-    ]);
-    for node in &list.nodes {
-        table.add_row::<Cell>([
-            node.name.as_str().into(),
-            state(node),
-            node.fleet.as_str().into(),
-            or_dash(node.applied_version).into(),
-            or_dash(node.desired_version).into(),
-            one_decimal(node.requests_per_s).into(),
-            one_decimal(node.latency_p99_ms).into(),
-            word(node.gateway).into(),
-            node.gateway_address.as_str().into(),
-            format!("krakend_{}", node.id).into(),
-        ]);
-    }
-    for node in &list.former {
-        let id = format!("krakend_{}", node.id);
-        let (name, fleet) = (node.name.as_str(), node.fleet.as_str());
-        table.add_row([
-            name,
-            "removed",
-            fleet,
-            "-",
-            "-",
-            "-",
-            "-",
-            "-",
-            "-",
-            id.as_str(),
-        ]);
-    }
-    if list.nodes.is_empty() && list.former.is_empty() {
-        return "no nodes yet; create a join token with `token create-join`".into();
-    }
-    table.to_string()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
-
-    fn node(id: &str, name: &str, state: &str) -> api::Node {
-        serde_json::from_value(serde_json::json!({
-            "id": id, "name": name, "fleet": "default", "state": state, "state_since": "t",
-            "down_at": null, "gateway_address": "a", "gossip_address": "g", "gateway": "embedded",
-            "gateway_version": "1", "version": "1", "joined_at": "t", "desired_version": null,
-            "applied_version": null, "applied_digest": null, "applied_generation": null,
-            "applied_at": null, "refusal": null, "ready": true, "holds_seat": true,
-            "lease_expires_at": null, "requests_per_s": null, "errors_per_s": null,
-            "latency_p99_ms": null, "recent_requests_per_s": [], "memory_bytes": null,
-            "cpu_percent": null
-        }))
-        .expect("a node")
-    }
+    use super::{list::table, *};
+    use crate::made::node;
 
     fn picked(wanted: &str) -> Result<String, String> {
         let nodes = vec![

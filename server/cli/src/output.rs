@@ -103,9 +103,11 @@ impl Ended {
 
 /// `status`: the group is reached, and something wants an operator.
 pub const DEGRADED: u8 = 2;
-/// `config wait`: a gateway refuses the version.
+/// `config wait`: a gateway refuses the version, or its staged rollout is rolled back, halted or aborted.
 pub const REFUSED: u8 = 3;
 /// `config wait`: not all nodes have it within the time.
 pub const LATE: u8 = 4;
+/// `config wait`: another publication took the place of its staged rollout.
+pub const SUPERSEDED: u8 = 5;
 /// The command line is wrong.
 pub const WRONG_USE: u8 = 2;

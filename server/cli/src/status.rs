@@ -1,6 +1,6 @@
 //! `status`: the group in one screen, and in the exit code.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use krakend_api as api;
 use serde::Serialize;
@@ -11,6 +11,7 @@ use super::{
     members::{STALE, all_fleets},
     nodes,
     output::{DEGRADED, Ended},
+    rollout::words,
     table::{Paint, has_colours, painted},
     tables::{plural, word},
     watch::Watch,
@@ -28,6 +29,14 @@ pub struct Rollout {
     pub nodes: u32,
     pub applied: u32,
     pub refused: u32,
+}
+
+/// The same with its staged rollout.
+#[derive(Serialize)]
+struct Standing {
+    #[serde(flatten)]
+    rollout: Rollout,
+    staged: Option<api::RolloutSummary>,
 }
 
 /// How far the manager is behind the leader that is furthest behind.
@@ -51,7 +60,7 @@ struct Summary {
     furthest_behind: Option<Lag>,
     commit_p99_ms: Option<f64>,
     entries_per_s: Option<f64>,
-    rollouts: Vec<Rollout>,
+    rollouts: Vec<Standing>,
     license: api::License,
 }
 
@@ -92,8 +101,12 @@ async fn summary(client: &ApiClient, status: api::GroupStatus) -> anyhow::Result
     // A manager of an earlier version has none.
     let measured = client.get("/v1/measurements?consistency=stale").await;
     let measured: Option<api::Measurements> = measured.ok();
-    let rollouts: Vec<_> = fleets.fleets.iter().map(|it| rollout(it, &nodes)).collect();
-    let problems = problems(&status, &license, &rollouts);
+    let rollouts = fleets.fleets.iter().map(|it| Standing {
+        rollout: rollout(it, &nodes),
+        staged: it.rollout.clone(),
+    });
+    let rollouts: Vec<_> = rollouts.collect();
+    let problems = problems(&status, &license, &refusals(&nodes));
     let draining = nodes
         .iter()
         .filter(|it| lives(it) && it.draining_since.is_some());
@@ -168,11 +181,25 @@ pub fn rollout(fleet: &api::Fleet, nodes: &[api::Node]) -> Rollout {
     rollout
 }
 
-fn problems(
-    status: &api::GroupStatus,
-    license: &api::License,
-    rollouts: &[Rollout],
-) -> Vec<String> {
+/// Each node is measured by its own desired version, which during and after a staged rollout need not be the newest.
+fn refusals(nodes: &[api::Node]) -> Vec<String> {
+    let mut refusing = BTreeMap::<_, u32>::new();
+    for node in nodes.iter().filter(|it| lives(it) && it.refusal.is_some()) {
+        if let Some(version) = node
+            .desired_version
+            .filter(|it| node.applied_version != Some(*it))
+        {
+            *refusing.entry((&node.fleet, version)).or_default() += 1;
+        }
+    }
+    let told = refusing.into_iter().map(|((fleet, version), count)| {
+        let verb = if count == 1 { "refuses" } else { "refuse" };
+        format!("{} of {fleet} {verb} v{version}", plural(count, "node"))
+    });
+    told.collect()
+}
+
+fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[String]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut add = |wrong: bool, text: String| {
         if wrong {
@@ -201,20 +228,8 @@ fn problems(
         status.nodes_down > 0,
         format!("{} down", plural(status.nodes_down, "node")),
     );
-    for rollout in rollouts.iter().filter(|it| it.refused > 0) {
-        let (fleet, version) = (&rollout.fleet, rollout.version.unwrap_or(0));
-        add(
-            true,
-            format!(
-                "{} of {fleet} {} v{version}",
-                plural(rollout.refused, "node"),
-                if rollout.refused == 1 {
-                    "refuses"
-                } else {
-                    "refuse"
-                }
-            ),
-        );
+    for refusal in refusals {
+        add(true, refusal.clone());
     }
     let ended = license.subscriber.is_some() && license.state == api::LicenseState::Free;
     add(ended, "the licence has expired".into());
@@ -296,7 +311,7 @@ fn shown(summary: &Summary) -> String {
     }
     for (at, rollout) in summary.rollouts.iter().enumerate() {
         let head = if at == 0 { "Rollout" } else { "" };
-        lines.push(format!("{head:<11}{}", rollout_line(rollout)));
+        lines.push(format!("{head:<11}{}", standing_line(rollout)));
     }
     lines.push(format!(
         "Licence    {}, {} of {} seats in use{left}",
@@ -322,6 +337,19 @@ fn shown(summary: &Summary) -> String {
         status.applied_index, status.answered_by_name, status.generation
     ));
     lines.join("\n")
+}
+
+/// Of a staged rollout that runs, waits or failed its own sentence: nodes without the newest version are then not pending.
+fn standing_line(standing: &Standing) -> String {
+    let is_news =
+        |it: &&api::RolloutSummary| it.phase != api::RolloutPhase::Complete || it.reason.is_some();
+    match standing.staged.as_ref().filter(is_news) {
+        Some(staged) => {
+            let line = words::line(staged).replace(['\n', '\r'], " ");
+            format!("{}: {line}", staged.fleet)
+        }
+        None => rollout_line(&standing.rollout),
+    }
 }
 
 pub fn rollout_line(rollout: &Rollout) -> String {
@@ -357,6 +385,47 @@ fn lag_line(lag: &Lag) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::made;
+
+    #[test]
+    fn a_node_is_a_problem_only_where_it_refuses_its_own_desired_version() {
+        let node = |applied, desired| api::Node {
+            applied_version: Some(applied),
+            desired_version: Some(desired),
+            refusal: Some("no".into()),
+            ..made::node("a", "a", "active")
+        };
+        assert_eq!(refusals(&[node(1, 1), node(2, 2)]), [""; 0]);
+        assert_eq!(
+            refusals(&[node(2, 1), node(1, 2), node(1, 2)]),
+            [
+                "1 node of default refuses v1",
+                "2 nodes of default refuse v2"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_staged_rollout_is_told_until_it_has_ended_well() {
+        let told = |phase| {
+            standing_line(&Standing {
+                rollout: Rollout {
+                    fleet: "edge".into(),
+                    version: Some(2),
+                    nodes: 3,
+                    applied: 3,
+                    refused: 0,
+                },
+                staged: Some(made::summary(phase, &[])),
+            })
+        };
+        let failed = told(api::RolloutPhase::RolledBack);
+        assert_eq!(failed, "edge: rollout 7 (v2): its sentence");
+        assert_eq!(
+            told(api::RolloutPhase::Complete),
+            "edge: v2 on 3 of 3 nodes"
+        );
+    }
 
     #[test]
     fn the_manager_that_is_furthest_behind_is_shown_and_never_the_leader() {

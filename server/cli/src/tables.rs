@@ -1,6 +1,6 @@
 use krakend_api as api;
 
-use super::table::Table;
+use super::{rollout::words::phase, table::Table};
 
 pub fn table(head: &[&str]) -> Table {
     Table::new(head)
@@ -12,6 +12,30 @@ pub fn plural(count: u32, what: &str) -> String {
         1 => format!("1 {what}"),
         n => format!("{n} {what}s"),
     }
+}
+
+/// `1h30m`, as flags take it.
+pub fn span(seconds: u64) -> String {
+    let parts = [
+        (seconds / 3_600, 'h'),
+        (seconds / 60 % 60, 'm'),
+        (seconds % 60, 's'),
+    ];
+    let parts = parts.into_iter().filter(|(count, _)| *count > 0);
+    match seconds {
+        0 => "0s".into(),
+        _ => parts
+            .map(|(count, unit)| format!("{count}{unit}"))
+            .collect(),
+    }
+}
+
+/// A line for each row, with the labels in a column.
+pub fn labelled<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
+    let lines = rows
+        .into_iter()
+        .map(|(name, text)| format!("{name:<12}{text}"));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// A line for each kind of finding; an older manager tells of places alone.
@@ -102,26 +126,18 @@ pub fn managers(list: &api::ManagerList) -> String {
     table.to_string()
 }
 
-pub fn fleets(list: &api::FleetList) -> String {
-    let mut table = table(&["fleet", "nodes", "version", "digest"]);
-    for fleet in &list.fleets {
-        table.add_row([
-            fleet.name.clone(),
-            fleet.nodes.to_string(),
-            or_dash(fleet.version),
-            or_dash(fleet.digest.clone()),
-        ]);
-    }
-    table.to_string()
-}
-
 pub fn versions(list: &api::VersionList) -> String {
     if list.versions.is_empty() {
         return "no versions yet; publish one with `config publish FILE`".into();
     }
-    let mut table = table(&["version", "published", "by", "message", "bytes", "digest"]);
+    let is_staged = list.versions.iter().any(|it| it.rollout_phase.is_some());
+    let mut head = vec!["version", "published", "by", "message", "bytes", "digest"];
+    if is_staged {
+        head.insert(1, "rollout");
+    }
+    let mut table = table(&head);
     for version in &list.versions {
-        table.add_row([
+        let mut row = vec![
             format!("v{}", version.number),
             version.published_at.clone(),
             version.author.clone(),
@@ -131,7 +147,11 @@ pub fn versions(list: &api::VersionList) -> String {
                 false => version.size_bytes.to_string(),
             },
             version.digest.clone(),
-        ]);
+        ];
+        if is_staged {
+            row.insert(1, version.rollout_phase.map_or("at once".into(), phase));
+        }
+        table.add_row(row);
     }
     let mut text = table.to_string();
     if let Some(before) = &list.next_cursor {

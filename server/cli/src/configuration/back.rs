@@ -1,12 +1,15 @@
-//! The version to which `config rollback` goes where none is named.
+//! Going back: where `config rollback` goes when no version is named, and a newest version that was rolled back.
 
 use anyhow::Context;
 use krakend_api as api;
+use krakend_log::tell;
 
+use super::newest;
 use crate::{
     client::ApiClient,
     commands::encode,
-    members::{all_fleets, is_one_of},
+    fleets::flag,
+    members,
     output::{Ended, WRONG_USE},
     tables,
 };
@@ -16,14 +19,11 @@ const MAX_SHOWN: u32 = 10;
 
 /// The last version that served well before the newest. `asks`: from one that serves well nobody goes back without naming where to.
 pub async fn last_good(client: &ApiClient, fleet: &str, asks: bool) -> anyhow::Result<u64> {
-    let all = all_fleets(client, "").await?;
-    is_one_of(&all, fleet)?;
-    let found = all.fleets.into_iter().find(|it| it.name == fleet);
-    let to = found.as_ref().and_then(|it| it.roll_back_to);
-    let to = to.with_context(|| {
+    let found = members::fleet(client, fleet).await?;
+    let to = found.roll_back_to.with_context(|| {
         format!("no other version of fleet {fleet} is known to have served well: pick one from `config list --fleet {fleet}`")
     })?;
-    if !asks || !found.is_some_and(|it| it.serves_well) {
+    if !asks || !found.serves_well {
         return Ok(to);
     }
     let path = format!("/v1/fleets/{}/versions?limit={MAX_SHOWN}", encode(fleet));
@@ -33,15 +33,29 @@ pub async fn last_good(client: &ApiClient, fleet: &str, asks: bool) -> anyhow::R
 
 fn question(fleet: &str, to: u64, versions: &api::VersionList) -> String {
     let newest = versions.versions.first().map_or(0, |it| it.number);
-    let named = match fleet {
-        "default" => String::new(),
-        fleet => format!(" --fleet {fleet}"),
-    };
+    let named = flag(fleet);
     format!(
         "v{newest}, the newest version of fleet {fleet}, serves well: which one do you want back?\n\n{}\n\n\
          Name it: `config rollback {to}{named}` goes to the last that served well before, as --yes does.",
         tables::versions(versions)
     )
+}
+
+/// Tells whoever `took` the newest version without naming it that the fleet does not serve it. It is a note: no failure here
+/// fails the command.
+pub async fn note_newest(client: &ApiClient, fleet: &str, took: bool) {
+    use api::RolloutPhase::{RolledBack, RollingBack};
+    if took
+        && let Ok(Some(newest)) = newest(client, fleet).await
+        && matches!(newest.rollout_phase, Some(RolledBack | RollingBack))
+        && let Ok(found) = members::fleet(client, fleet).await
+        && let Some(served) = found.completed_version.filter(|it| *it != newest.number)
+    {
+        let (number, named) = (newest.number, flag(fleet));
+        tell!(
+            "note: v{number}, the newest version, was rolled back, and fleet {fleet} serves v{served}: see `config diff {served} {number}{named}`"
+        );
+    }
 }
 
 #[cfg(test)]
@@ -59,6 +73,7 @@ mod tests {
             published_at: String::new(),
             size_bytes: 1,
             pruned: false,
+            rollout_phase: None,
         };
         let versions = api::VersionList {
             versions: vec![version(3), version(2), version(1)],

@@ -10,6 +10,7 @@ use super::newest;
 use crate::{
     client::{ApiClient, Ask},
     commands::encode,
+    members,
     output::{Ended, Output},
     tables::plural,
 };
@@ -36,18 +37,18 @@ pub fn may_ask(output: Output) -> bool {
     output == Output::Table && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
-/// Names the endpoints that the fleet has and the document has not. Somebody has to agree, unless `yes`.
+/// Names the endpoints that the fleet serves and the document has not. Where it `asks`, somebody has to agree; true if one did.
 pub async fn tell(
     client: &ApiClient,
     (body, fleet): (&[u8], &str),
-    yes: bool,
-) -> anyhow::Result<()> {
+    asks: bool,
+) -> anyhow::Result<bool> {
     // What is wrong with the document says the publication itself.
     let Ok(diff) = difference(client, body, fleet).await else {
-        return Ok(());
+        return Ok(false);
     };
     if diff.endpoints_removed == 0 {
-        return Ok(());
+        return Ok(false);
     }
     let path = format!(
         "/v1/statistics?fleet={}&range_s={DAY_S}&top=2000",
@@ -56,8 +57,8 @@ pub async fn tell(
     let counted = client.get::<api::Statistics>(&path).await.ok();
     let lost = lost(&diff, counted.as_ref());
     tell!("{}", text(fleet, &lost, counted.is_some()));
-    match yes || agrees()? {
-        true => Ok(()),
+    match !asks || agrees()? {
+        true => Ok(asks),
         false => Err(Ended::with(1, "nothing was published")),
     }
 }
@@ -67,9 +68,13 @@ async fn difference(
     body: &[u8],
     fleet: &str,
 ) -> anyhow::Result<api::ConfigurationDiff> {
+    // The newest version may have been rolled back, or be on a canary alone.
+    let served = members::fleet(client, fleet).await.ok();
+    let served = served.and_then(|it| it.completed_version);
+    let from = served.map_or(String::new(), |it| format!("?from={it}"));
     let ask = Ask {
         method: Method::POST,
-        path: format!("/v1/fleets/{}/diff", encode(fleet)),
+        path: format!("/v1/fleets/{}/diff{from}", encode(fleet)),
         headers: vec![("content-type", "application/json".into())],
         body: body.to_vec(),
         ..Ask::default()

@@ -10,6 +10,7 @@ use crate::{
     client::{ApiClient, Ask},
     commands::encode,
     refused::Refused,
+    rollout::{self, Wait},
     tables::{self, plural},
 };
 
@@ -19,12 +20,29 @@ const MAX_TOLD: usize = 20;
 /// What follows a publication.
 #[derive(Clone, Copy, clap::Args)]
 pub struct After {
-    /// Wait up to 5 minutes until every node has applied it, and exit as `config wait` does
-    #[arg(long)]
-    wait: bool,
+    #[command(flatten)]
+    wait: Wait,
     /// Show the values of changed secrets; they are hidden by default because output ends up in logs
     #[arg(long)]
     show_secrets: bool,
+}
+
+impl After {
+    /// For the nodes, where that is wanted.
+    pub async fn wait(
+        self,
+        client: &ApiClient,
+        (fleet, published): (&str, &api::Published),
+        output: Output,
+    ) -> anyhow::Result<()> {
+        match (published.rollout, self.wait.patience()) {
+            (Some(id), _) => self.wait.follow(client, (fleet, id), output).await,
+            (None, Some(patience)) => {
+                wait::after_publishing(client, (fleet, published.number), patience, output).await
+            }
+            (None, None) => Ok(()),
+        }
+    }
 }
 
 /// How a difference is asked for.
@@ -40,7 +58,9 @@ pub async fn publish(
     client: &ApiClient,
     (body, fleet, message): (Vec<u8>, &str, &str),
     parent: Option<&str>,
+    parameters: &[String],
 ) -> anyhow::Result<api::Published> {
+    let more: String = parameters.iter().flat_map(|it| ["&", it]).collect();
     let precondition = match digest_of(client, fleet, parent).await? {
         Some(digest) => ("if-match", format!("\"{digest}\"")),
         None => ("if-none-match", "*".into()),
@@ -48,7 +68,7 @@ pub async fn publish(
     let ask = Ask {
         method: Method::POST,
         path: format!(
-            "/v1/fleets/{}/versions?message={}",
+            "/v1/fleets/{}/versions?message={}{more}",
             encode(fleet),
             encode(message)
         ),
@@ -95,42 +115,62 @@ async fn digest_of(
     }
 }
 
-/// Prints what was published and, for people, what that changed; then waits for the nodes where that is wanted.
+/// What people were told of a publication. It is done, so what cannot be had is left out.
+#[derive(Default)]
+pub struct Told {
+    pub staged: Option<api::StagedRollout>,
+    /// Against the version that it replaces on the nodes.
+    pub diff: Option<api::ConfigurationDiff>,
+}
+
+/// Prints what was published and, for people, what that changes and what happens next.
 pub async fn tell(
     client: &ApiClient,
     (fleet, published): (&str, &api::Published),
     note: &str,
     after: After,
     output: Output,
-) -> anyhow::Result<()> {
-    let replaced = match output {
-        Output::Table if !published.unchanged => {
-            replaced(client, fleet, published.number, after.show_secrets).await
+) -> anyhow::Result<Told> {
+    let mut told = Told::default();
+    if output == Output::Table && !published.unchanged {
+        if published.rollout.is_some() {
+            told.staged = rollout::find(client, fleet, published.rollout).await.ok();
         }
-        _ => String::new(),
-    };
-    output.print(published, |published| {
-        format!("{}{note}{replaced}", tables::published(published))
-    })?;
-    match after.wait {
-        true => wait::after_publishing(client, fleet, published.number, output).await,
-        false => Ok(()),
+        let before = match &told.staged {
+            Some(staged) => staged.summary.from_version,
+            None => published.number.saturating_sub(1),
+        };
+        let versions = (before, published.number);
+        told.diff = replaced(client, fleet, versions, after.show_secrets).await;
     }
+    output.print(published, |published| {
+        let mut lines = vec![format!("{}{note}", tables::published(published))];
+        lines.extend(told.diff.as_ref().map(in_short));
+        lines.extend(
+            told.staged
+                .as_ref()
+                .map(|it| rollout::outlook(it, after.wait)),
+        );
+        lines.join("\n")
+    })?;
+    Ok(told)
 }
 
-/// What the version before had otherwise. The publication is done, so this is left out where it cannot be had.
-async fn replaced(client: &ApiClient, fleet: &str, number: u64, show: bool) -> String {
-    let before = number.saturating_sub(1);
+async fn replaced(
+    client: &ApiClient,
+    fleet: &str,
+    (before, number): (u64, u64),
+    show: bool,
+) -> Option<api::ConfigurationDiff> {
     if before == 0 {
-        return String::new();
+        return None;
     }
     let path = format!(
         "/v1/fleets/{}/diff?from={before}&to={number}&{}",
         encode(fleet),
         secrets(show)
     );
-    let diff = client.get::<api::ConfigurationDiff>(&path).await;
-    diff.map_or_else(|_| String::new(), |diff| format!("\n{}", in_short(&diff)))
+    client.get(&path).await.ok()
 }
 
 /// A line for each change, as far as anybody reads them.

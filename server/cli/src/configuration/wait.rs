@@ -1,6 +1,6 @@
 //! Waiting until a fleet's nodes have a version.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use krakend_api as api;
 
@@ -8,66 +8,94 @@ use crate::{
     Output,
     client::ApiClient,
     commands::encode,
-    output::{Ended, LATE, REFUSED, say},
+    output::{Ended, LATE, REFUSED},
     refused::Refused,
+    rollout::{
+        Patience,
+        follow::{self as staged, conclude},
+    },
     tables::plural,
 };
 
 const POLL: Duration = Duration::from_secs(1);
-/// `--wait` of a publication.
-const AFTER_PUBLISHING: Duration = Duration::from_secs(300);
+/// For a version that goes to all nodes at once, unless another time is named.
+const AT_ONCE_WITHIN: Duration = Duration::from_secs(300);
 
 /// `config wait`: for programs the rollout, however it ends.
 pub async fn run(
     client: &ApiClient,
-    (fleet, number): (&str, u64),
-    limit: Duration,
+    version: (&str, u64),
+    patience: Patience,
     output: Output,
 ) -> anyhow::Result<()> {
-    let rollout = follow(client, (fleet, number), limit, output).await?;
-    let ended = verdict(&rollout, limit);
-    match output {
-        Output::Table => {
-            say(&ended?)?;
-        }
-        Output::Json | Output::Yaml => {
-            output.print(&rollout, |_| String::new())?;
-            ended?;
-        }
+    let mut rollout = follow(client, version, patience, output).await?;
+    let ended = to_the_end(client, &mut rollout, patience, output).await?;
+    if output != Output::Table {
+        output.print(&rollout, |_| String::new())?;
     }
-    Ok(())
+    conclude(ended, output)
 }
 
 /// The same after a publication, whose answer is printed already: programs go by the exit code.
 pub async fn after_publishing(
     client: &ApiClient,
-    fleet: &str,
-    number: u64,
+    version: (&str, u64),
+    patience: Patience,
     output: Output,
 ) -> anyhow::Result<()> {
-    let rollout = follow(client, (fleet, number), AFTER_PUBLISHING, output).await?;
-    let line = verdict(&rollout, AFTER_PUBLISHING)?;
-    if output == Output::Table {
-        say(&line)?;
-    }
-    Ok(())
+    let mut rollout = follow(client, version, patience, output).await?;
+    conclude(
+        to_the_end(client, &mut rollout, patience, output).await?,
+        output,
+    )
 }
 
-/// Looks until all nodes have the version, one refuses it, or the time is over.
+/// The verdict; a staged rollout is followed first, and `rollout` brought up to date.
+async fn to_the_end(
+    client: &ApiClient,
+    rollout: &mut api::Rollout,
+    patience: Patience,
+    output: Output,
+) -> anyhow::Result<anyhow::Result<String>> {
+    let Some(id) = staged_id(rollout) else {
+        return Ok(verdict(rollout, patience.limit.unwrap_or(AT_ONCE_WITHIN)));
+    };
+    let last = staged::follow(client, (&rollout.fleet, id), patience, output).await?;
+    if let Ok(newer) = client.get(&path(&rollout.fleet, rollout.version)).await {
+        *rollout = newer;
+    }
+    let ended = staged::verdict(&last.summary, patience);
+    rollout.staged = Some(last.summary);
+    Ok(ended)
+}
+
+/// Of the staged rollout that brings this version. A restart says nothing about the version.
+fn staged_id(rollout: &api::Rollout) -> Option<u64> {
+    let staged = rollout.staged.as_ref()?;
+    (staged.change == api::RolloutChange::Version).then_some(staged.id)
+}
+
+fn path(fleet: &str, number: u64) -> String {
+    format!("/v1/fleets/{}/rollout?version={number}", encode(fleet))
+}
+
+/// Looks until all nodes have the version, one refuses it, the time is over, or it turns out to be staged.
 async fn follow(
     client: &ApiClient,
     (fleet, number): (&str, u64),
-    limit: Duration,
+    patience: Patience,
     output: Output,
 ) -> anyhow::Result<api::Rollout> {
-    let path = format!("/v1/fleets/{}/rollout?version={number}", encode(fleet));
-    let began = Instant::now();
+    let path = path(fleet, number);
+    let limit = patience.limit.unwrap_or(AT_ONCE_WITHIN);
     let mut told = String::new();
     loop {
         let answer = client.get::<api::Rollout>(&path).await;
-        let late = began.elapsed() > limit;
+        let late = patience.since.elapsed() > limit;
         match answer {
-            Ok(rollout) if late || is_decided(&rollout) => return Ok(rollout),
+            Ok(rollout) if late || is_decided(&rollout) || staged_id(&rollout).is_some() => {
+                return Ok(rollout);
+            }
             Ok(rollout) => {
                 let line = line(&rollout);
                 if line != told {
@@ -169,6 +197,7 @@ mod tests {
                 ..api::RolloutProgress::default()
             },
             nodes: Vec::new(),
+            staged: None,
         };
         let limit = Duration::from_secs(30);
         let nobody = verdict(&rollout(0, 0), limit).expect_err("nobody has it");

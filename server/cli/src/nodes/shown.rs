@@ -2,6 +2,7 @@
 
 use krakend_api as api;
 
+use super::labels;
 use crate::tables::{ms, one_decimal, or_dash, word};
 
 /// Everything about one node.
@@ -38,6 +39,7 @@ pub fn shown(node: &api::Node) -> String {
     let mut add = |name: &str, text: Option<String>| {
         lines.extend(text.map(|text| format!("{name:<12}{text}")));
     };
+    add("Labels", labels::text(node));
     let ready = node
         .ready
         .map(|ready| if ready { "yes" } else { "no" }.to_owned());

@@ -1,0 +1,230 @@
+//! `config publish` and `config adopt`: a document becomes the next version.
+
+use std::path::PathBuf;
+
+use krakend_api as api;
+use krakend_log::tell;
+
+use super::{
+    lost,
+    publish::{self, After, Told},
+};
+use crate::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::read,
+    nodes,
+    rollout::Start,
+    tables::plural,
+};
+
+const CONFIRMED: &str = "confirm_removals=true";
+
+#[derive(clap::Args)]
+pub struct Publish {
+    /// The configuration; `-` reads standard input
+    file: PathBuf,
+    /// Fleet to use
+    #[arg(long, default_value = "default")]
+    pub fleet: String,
+    /// Description for the list of versions
+    #[arg(short, long, default_value = "", hide_default_value = true)]
+    message: String,
+    /// Version that your edit is based on, by number or digest; publishing fails if there is a newer one
+    /// [default: the newest]
+    #[arg(long, value_name = "VERSION")]
+    parent: Option<String>,
+    /// Remove endpoints without asking, and do not count requests for them against a staged rollout; there is never a prompt
+    /// without a terminal
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    after: After,
+    #[command(flatten)]
+    start: Box<Start>,
+}
+
+#[derive(clap::Args)]
+pub struct Adopt {
+    /// Name, id, or the first digits of the id
+    node: String,
+    /// Description for the list of versions [default: names the node]
+    #[arg(short, long)]
+    message: Option<String>,
+    /// Version that it follows, by number or digest [default: the one that the node serves]
+    #[arg(long, value_name = "VERSION")]
+    parent: Option<String>,
+    /// Do not count requests for endpoints that it removes against a staged rollout
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    after: After,
+    #[command(flatten)]
+    start: Box<Start>,
+}
+
+impl Publish {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let fleet = self.fleet.as_str();
+        let body = read(&self.file)?;
+        let mut parameters = self.start.prepare(client, fleet).await?;
+        let (mut parent, mut confirmed) = (self.parent, self.yes);
+        if output == Output::Table {
+            // Whoever thinks about the question must not undo what comes meanwhile.
+            if parent.is_none() {
+                parent = Some(lost::newest_digest(client, fleet).await?);
+            }
+            let asks = !self.yes && lost::may_ask(output);
+            confirmed |= lost::tell(client, (&body, fleet), asks).await?;
+        }
+        parameters.extend(confirmed.then(|| CONFIRMED.to_owned()));
+        let asked = (body, fleet, self.message.as_str());
+        let published = publish::publish(client, asked, parent.as_deref(), &parameters).await?;
+        let told = publish::tell(client, (fleet, &published), "", self.after, output).await?;
+        warn(&published, &told, (&self.start, confirmed), output);
+        self.after.wait(client, (fleet, &published), output).await
+    }
+}
+
+impl Adopt {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let node = nodes::find(client, &self.node).await?;
+        let fleet = node.fleet.as_str();
+        let mut parameters = self.start.prepare(client, fleet).await?;
+        parameters.extend(self.yes.then(|| CONFIRMED.to_owned()));
+        let ask = Ask {
+            path: nodes::path(&node, "/document"),
+            ..Ask::default()
+        };
+        let body = client.ask(ask).await?;
+        let adopted = || format!("adopted from {}", node.name);
+        let message = self.message.unwrap_or_else(adopted);
+        // Its file was made from that one, and knows nothing of what came later.
+        let parent = self.parent.as_deref().or(node.applied_digest.as_deref());
+        let published =
+            publish::publish(client, (body, fleet, &message), parent, &parameters).await?;
+        let note = format!(": what {} had", node.name);
+        let told = publish::tell(client, (fleet, &published), &note, self.after, output).await?;
+        warn(&published, &told, (&self.start, self.yes), output);
+        self.after.wait(client, (fleet, &published), output).await
+    }
+}
+
+fn warn(published: &api::Published, told: &Told, asked: (&Start, bool), output: Output) {
+    // Programs read problems there, and nothing else.
+    if let Some(warning) = warning(published, told, asked).filter(|_| output == Output::Table) {
+        tell!("warning: {warning}");
+    }
+}
+
+/// Where a publication goes otherwise than its publisher may think.
+fn warning(
+    published: &api::Published,
+    told: &Told,
+    (start, confirmed): (&Start, bool),
+) -> Option<String> {
+    if published.rollout.is_none() {
+        let why = match published.number {
+            1 => ", as a fleet's first version always does",
+            _ => "",
+        };
+        let is_ignored = start.names_a_rule() && !published.unchanged;
+        return is_ignored.then(|| format!("v{} goes to all nodes at once{why}", published.number));
+    }
+    let removed = told.diff.as_ref()?.endpoints_removed;
+    let judged = match told.staged.as_ref()?.rules.has_canary {
+        true => "canary",
+        false => "rollout",
+    };
+    let them = if removed == 1 { "it" } else { "them" };
+    (removed > 0 && !confirmed).then(|| {
+        format!(
+            "the removal of {} is not confirmed, so requests for {them} will fail the {judged}; --yes confirms it",
+            plural(removed, "endpoint")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::made::{self, typed};
+
+    fn published(number: u64, rollout: Option<u64>) -> api::Published {
+        let published = json!({ "number": number, "digest": "d", "index": 9, "rollout": rollout });
+        serde_json::from_value(published).expect("a publication")
+    }
+
+    /// How it ended, and what it asked for.
+    async fn publish(
+        flags: &str,
+        answers: &[(&'static str, serde_json::Value)],
+    ) -> (anyhow::Result<()>, Vec<String>) {
+        let mut file = tempfile::NamedTempFile::new().expect("a file");
+        file.write_all(b"{}").expect("written");
+        let line = format!("{} --parent 0 {flags}", file.path().display());
+        let answers = answers
+            .iter()
+            .map(|(status, body)| (*status, body.to_string()));
+        let (client, asked) = made::manager(answers.collect()).await;
+        let command: Publish = typed(&line).expect("a command");
+        let done = command.run(&client, Output::Json).await;
+        (done, asked.try_iter().collect())
+    }
+
+    #[tokio::test]
+    async fn a_canary_is_not_sent_to_a_manager_that_would_ignore_it() {
+        let no_route = json!({
+            "type": "urn:krakend-cluster-manager:problem:not-found", "title": "", "status": 404,
+            "detail": "there is no such path: /v1/openapi.json lists them",
+        });
+        let (done, asked) = publish("--canary 1", &[("404 Not Found", no_route)]).await;
+        let error = done.expect_err("refused").to_string();
+        assert!(error.contains("too old for staged rollouts"), "{error}");
+        assert_eq!(asked, ["GET /v1/fleets/default/policy HTTP/1.1"]);
+    }
+
+    #[tokio::test]
+    async fn removals_are_confirmed_by_yes_and_not_by_the_lack_of_a_prompt() {
+        for (flags, confirms) in [("--canary 1 --yes", true), ("--canary 1", false)] {
+            let answers = [
+                ("200 OK", json!({ "fleet": "default" })),
+                ("403 Forbidden", json!({})),
+                ("201 Created", json!(published(2, Some(7)))),
+            ];
+            let (done, asked) = publish(flags, &answers).await;
+            done.expect("published");
+            assert!(asked[2].contains("&canary=1"), "{asked:?}");
+            assert_eq!(asked[2].contains(CONFIRMED), confirms, "{asked:?}");
+        }
+    }
+
+    #[test]
+    fn a_publisher_is_warned_of_unconfirmed_removals_and_of_flags_without_effect() {
+        let diff = json!({
+            "fleet": "edge", "from": 1, "to": 2, "endpoints_added": 0, "endpoints_changed": 0,
+            "endpoints_removed": 2, "changes": [], "unified": "",
+        });
+        let told = Told {
+            staged: Some(made::staged(api::RolloutPhase::Pending)),
+            diff: serde_json::from_value(diff).expect("a difference"),
+        };
+        let warned = |published, flags, confirmed| {
+            warning(
+                &published,
+                &told,
+                (&typed(flags).expect("flags"), confirmed),
+            )
+        };
+        let removal = warned(published(2, Some(7)), "", false).expect("a warning");
+        assert!(removal.ends_with("them will fail the canary; --yes confirms it"));
+        assert_eq!(warned(published(2, Some(7)), "", true), None);
+        assert_eq!(warned(published(2, None), "", false), None);
+        let first = warned(published(1, None), "--canary 1", false).expect("a warning");
+        assert!(first.starts_with("v1 goes to all nodes at once"), "{first}");
+    }
+}

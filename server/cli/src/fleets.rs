@@ -1,0 +1,241 @@
+//! `fleets …`: named sets of nodes, and how changes reach them.
+
+use clap::Subcommand;
+use http::Method;
+use krakend_api as api;
+
+use super::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::{delete, encode},
+    members::all_fleets,
+    policy::Policy,
+    rollout::{self, Start, Wait, explained, words},
+    table::Table,
+    tables::or_dash,
+    watch::Watch,
+};
+
+#[derive(Subcommand)]
+pub enum Fleets {
+    /// Fleets with their nodes, newest version, policy, freeze and rollout
+    List(Watch),
+    /// Create a fleet; nodes join it with a join token that names it
+    Create {
+        /// 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
+        name: String,
+        /// Gateway to check configurations against until the fleet has nodes
+        #[arg(long, value_enum)]
+        gateway: Option<Gateway>,
+    },
+    /// Remove a fleet that has no nodes, with its versions and join tokens
+    Remove {
+        /// Its name
+        name: String,
+    },
+    /// Show or change how a fleet's rollouts go: canary, batches, verification, what a failure does
+    ///
+    /// Without a word or flags it shows the policy, the freeze, and what a rollout would do. Flags change only what they name. A
+    /// rollout that is under way keeps the rules that it began with.
+    Policy(Policy),
+    /// Stop pipelines from starting rollouts; people at a terminal still can, and anybody can roll back
+    Freeze {
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        /// Shown to whoever is refused
+        #[arg(
+            long,
+            value_name = "TEXT",
+            default_value = "",
+            hide_default_value = true
+        )]
+        reason: String,
+    },
+    /// Let pipelines start rollouts again
+    Unfreeze {
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
+    /// Change what serves a fleet's traffic, as its policy says, or else node after node
+    Gateway {
+        /// What its nodes are to run
+        gateway: Gateway,
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+        #[command(flatten)]
+        wait: Wait,
+        #[command(flatten)]
+        start: Box<Start>,
+    },
+}
+
+/// What serves the traffic on nodes.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum Gateway {
+    /// A real KrakenD
+    Krakend,
+    /// The gateway inside krakend-node
+    Embedded,
+}
+
+impl Fleets {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        match self {
+            Self::List(watch) => {
+                let list = || async { output.text(&all_fleets(client, "").await?, table) };
+                watch.show(output, list).await
+            }
+            Self::Create { name, gateway } => create(client, &name, gateway, output).await,
+            Self::Remove { name } => {
+                delete(client, &path(&name, "")).await?;
+                let text = format!("removed fleet {name} with its versions and join tokens");
+                output.done("remove-fleet", &name, &text)
+            }
+            Self::Policy(policy) => {
+                let fleet = policy.fleet.clone();
+                explained(client, &fleet, policy.run(client, output).await).await
+            }
+            Self::Freeze { fleet, reason } => {
+                explained(client, &fleet, freeze(client, &fleet, reason, output).await).await
+            }
+            Self::Unfreeze { fleet } => {
+                let done = delete(client, &path(&fleet, "/freeze")).await;
+                explained(client, &fleet, done).await?;
+                let text = format!("fleet {fleet} is not frozen: pipelines can start rollouts");
+                output.done("unfreeze-fleet", &fleet, &text)
+            }
+            Self::Gateway {
+                gateway,
+                fleet,
+                wait,
+                start,
+            } => {
+                let gateway = Some(match gateway {
+                    Gateway::Krakend => api::GatewayKind::Krakend,
+                    Gateway::Embedded => api::GatewayKind::Embedded,
+                });
+                rollout::begin(client, (&fleet, gateway), (&start, wait), output).await
+            }
+        }
+    }
+}
+
+async fn create(
+    client: &ApiClient,
+    name: &str,
+    gateway: Option<Gateway>,
+    output: Output,
+) -> anyhow::Result<()> {
+    let gateway = match gateway {
+        None => "",
+        Some(Gateway::Krakend) => "?gateway=krakend",
+        Some(Gateway::Embedded) => "?gateway=embedded",
+    };
+    let ask = Ask {
+        method: Method::PUT,
+        path: path(name, gateway),
+        ..Ask::default()
+    };
+    client.ask(ask).await?;
+    let text = format!("fleet {name} is ready; add nodes with `token create-join --fleet {name}`");
+    output.done("create-fleet", name, &text)
+}
+
+async fn freeze(
+    client: &ApiClient,
+    fleet: &str,
+    reason: String,
+    output: Output,
+) -> anyhow::Result<()> {
+    let body = serde_json::to_value(api::FreezeRequest { reason })?;
+    let ask = Ask {
+        method: Method::PUT,
+        ..Ask::post(path(fleet, "/freeze"), &body)
+    };
+    client.ask(ask).await?;
+    let text = format!(
+        "fleet {fleet} is frozen until `fleets unfreeze{}`: pipelines cannot start rollouts; people at a terminal can, and anybody can roll back",
+        flag(fleet)
+    );
+    output.done("freeze-fleet", fleet, &text)
+}
+
+pub fn path(fleet: &str, rest: &str) -> String {
+    format!("/v1/fleets/{}{rest}", encode(fleet))
+}
+
+/// What a command needs at its end to mean this fleet.
+pub fn flag(fleet: &str) -> String {
+    match fleet {
+        "default" => String::new(),
+        fleet => format!(" --fleet {fleet}"),
+    }
+}
+
+/// `by maria since TIME: REASON`
+pub fn frozen(freeze: &api::Freeze) -> String {
+    let colon = if freeze.reason.is_empty() { "" } else { ": " };
+    let api::Freeze { by, reason, since } = freeze;
+    format!("by {by} since {since}{colon}{reason}")
+}
+
+fn table(list: &api::FleetList) -> String {
+    let mut table = Table::new(&[
+        "fleet", "nodes", "version", "policy", "frozen", "rollout", "digest",
+    ]);
+    for fleet in &list.fleets {
+        let version = match (fleet.version, fleet.completed_version) {
+            (Some(newest), Some(completed)) if completed != newest => {
+                format!("{newest} ({completed} completed)")
+            }
+            (newest, _) => or_dash(newest),
+        };
+        let rollout = fleet.rollout.as_ref().map(|it| {
+            let (change, phase) = (words::change(it), words::phase(it.phase));
+            format!("{change} {phase}")
+        });
+        table.add_row([
+            fleet.name.clone(),
+            fleet.nodes.to_string(),
+            version,
+            or_dash(fleet.has_policy.then_some("staged")),
+            or_dash(fleet.freeze.as_ref().map(|it| format!("by {}", it.by))),
+            or_dash(rollout),
+            or_dash(fleet.digest.clone()),
+        ]);
+    }
+    table.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::made;
+
+    #[test]
+    fn the_list_tells_policy_freeze_and_rollout_in_a_few_words() {
+        let edge = api::Fleet {
+            name: "edge".into(),
+            nodes: 3,
+            version: Some(2),
+            completed_version: Some(1),
+            has_policy: true,
+            freeze: Some(api::Freeze {
+                by: "maria".into(),
+                reason: String::new(),
+                since: "t".into(),
+            }),
+            rollout: Some(made::summary(api::RolloutPhase::RolledBack, &[])),
+            ..api::Fleet::default()
+        };
+        let text = table(&api::FleetList {
+            fleets: vec![edge],
+            next_cursor: None,
+        });
+        let row = "edge   3      2 (1 completed)  staged  by maria  v2 rolled back  -";
+        assert!(text.ends_with(row), "{text}");
+    }
+}

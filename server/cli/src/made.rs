@@ -1,0 +1,120 @@
+//! What tests start from.
+
+use std::sync::mpsc::{Receiver, channel};
+
+use krakend_api as api;
+use serde_json::json;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+};
+
+use crate::{Client, client::ApiClient};
+
+/// Arguments as somebody types them.
+pub fn typed<T: clap::Args>(line: &str) -> Result<T, clap::Error> {
+    let command = T::augment_args(clap::Command::new("m").no_binary_name(true));
+    T::from_arg_matches(&command.try_get_matches_from(line.split_whitespace())?)
+}
+
+pub fn node(id: &str, name: &str, state: &str) -> api::Node {
+    serde_json::from_value(json!({
+        "id": id, "name": name, "fleet": "default", "state": state, "state_since": "t",
+        "gateway_address": "a", "gossip_address": "g", "gateway": "embedded",
+        "gateway_version": "1", "version": "1", "joined_at": "t", "ready": true, "holds_seat": true,
+        "recent_requests_per_s": [],
+    }))
+    .expect("a node")
+}
+
+pub fn rules() -> api::RolloutRules {
+    api::RolloutRules {
+        has_canary: true,
+        max_unavailable: 1,
+        verify_s: 300,
+        on_failure: api::OnFailure::RollBack,
+        approval: false,
+        node_deadline_s: 120,
+        when_quiet: api::WhenQuiet::Wait,
+    }
+}
+
+/// Rollout 7 of fleet `edge`, from v1 to v2.
+pub fn summary(phase: api::RolloutPhase, actions: &[api::RolloutAction]) -> api::RolloutSummary {
+    api::RolloutSummary {
+        id: 7,
+        fleet: "edge".into(),
+        change: api::RolloutChange::Version,
+        version: 2,
+        from_version: 1,
+        gateway: None,
+        author: "maria".into(),
+        phase,
+        message: "its sentence".into(),
+        reason: None,
+        started_at: "t".into(),
+        ended_at: None,
+        watched_until: None,
+        nodes: 3,
+        nodes_switched: 1,
+        actions: actions.into(),
+    }
+}
+
+/// The same over three nodes, one by one, of which the canary has switched.
+pub fn staged(phase: api::RolloutPhase) -> api::StagedRollout {
+    let batch = |name: &str, step| api::RolloutBatch {
+        nodes: vec![api::RolloutNode {
+            id: name.into(),
+            name: name.into(),
+            node_state: api::NodeState::Active,
+            step,
+            ordered_at: None,
+            took_ms: None,
+            refusal: None,
+        }],
+        passed: false,
+        comparison: None,
+    };
+    api::StagedRollout {
+        summary: summary(phase, &[]),
+        rules: rules(),
+        urgent: None,
+        batch: 0,
+        verifying_until: None,
+        batches: vec![
+            batch("a", api::RolloutStep::Applied),
+            batch("b", api::RolloutStep::Pending),
+            batch("c", api::RolloutStep::Pending),
+        ],
+    }
+}
+
+/// A client whose manager gives these answers in turn, and the first line of each request.
+pub async fn manager(answers: Vec<(&'static str, String)>) -> (ApiClient, Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let (heard, asked) = channel();
+    tokio::spawn(async move {
+        for (status, body) in answers {
+            let (mut stream, _) = listener.accept().await.expect("a connection");
+            let mut request = [0; 4096];
+            let length = stream.read(&mut request).await.expect("a request");
+            let request = String::from_utf8_lossy(&request[..length]);
+            let _ = heard.send(request.lines().next().unwrap_or_default().to_owned());
+            let length = body.len();
+            let answer = format!(
+                "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
+            );
+            stream.write_all(answer.as_bytes()).await.expect("sent");
+        }
+    });
+    let profiles = tempfile::NamedTempFile::new().expect("no profiles");
+    let client = ApiClient::new(&Client {
+        server: vec![format!("http://{address}")],
+        token: Some("t".into()),
+        config: Some(profiles.path().into()),
+        ..Client::default()
+    });
+    (client.expect("a client"), asked)
+}

@@ -1,0 +1,193 @@
+//! `nodes list`: which nodes, and their table.
+
+use krakend_api as api;
+
+use super::{
+    labels::{self, Wanted},
+    pages,
+};
+use crate::{
+    Output,
+    client::ApiClient,
+    commands::encode,
+    former, members,
+    table::{Cell, Paint, Table},
+    tables::{one_decimal, or_dash, plural, word},
+    watch::Watch,
+};
+
+#[derive(clap::Args)]
+pub struct List {
+    /// Only those of one fleet
+    #[arg(long)]
+    fleet: Option<String>,
+    /// Only those in this state
+    #[arg(long, value_parser = ["active", "unreachable", "down", "removed"])]
+    state: Option<String>,
+    /// Only nodes whose name, id, gateway address or labels contain this
+    #[arg(short = 'q', long, value_name = "TEXT")]
+    query: Option<String>,
+    /// Only those with this label, for example zone=ams, or zone for any value; repeat it for nodes that have all
+    #[arg(long, value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = Wanted::parse)]
+    label: Vec<Wanted>,
+    /// A table for each value of this label, for example zone; json and yaml stay one list
+    #[arg(long, value_name = "KEY")]
+    group_by: Option<String>,
+    #[command(flatten)]
+    watch: Watch,
+}
+
+impl List {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let list = || async { output.text(&self.find(client).await?, |list| self.text(list)) };
+        self.watch.show(output, list).await
+    }
+
+    async fn find(&self, client: &ApiClient) -> anyhow::Result<api::NodeList> {
+        let wanted = self.query.as_ref().map(|it| format!("&q={}", encode(it)));
+        let wanted = wanted.unwrap_or_default();
+        let in_fleet = |fleet: &String| self.fleet.as_ref().is_none_or(|it| it == fleet);
+        let mut nodes = pages(client, &wanted).await?;
+        if let Some(key) = self.group_by.as_ref().filter(|_| !nodes.is_empty()) {
+            labels::must_exist(&nodes, key)?;
+        }
+        nodes.sort_by(|a, b| (&a.fleet, &a.name).cmp(&(&b.fleet, &b.name)));
+        nodes.retain(|node| {
+            let in_state = self.state.as_ref().is_none_or(|it| *it == word(node.state));
+            in_fleet(&node.fleet) && in_state && self.label.iter().all(|it| it.fits(node))
+        });
+        // Their labels are not kept.
+        let mut former = match self.state.as_deref() {
+            Some("removed") if self.label.is_empty() => former::all(client, &wanted).await?,
+            _ => Vec::new(),
+        };
+        former.retain(|node| in_fleet(&node.fleet));
+        if let Some(fleet) = self.fleet.as_ref().filter(|_| nodes.is_empty()) {
+            members::must_exist(client, fleet).await?;
+        }
+        Ok(api::NodeList {
+            nodes,
+            next_cursor: None,
+            former,
+        })
+    }
+
+    fn text(&self, list: &api::NodeList) -> String {
+        let filters = [&self.fleet, &self.state, &self.query];
+        let is_narrowed = filters.iter().any(|it| it.is_some()) || !self.label.is_empty();
+        match &self.group_by {
+            _ if is_narrowed && list.nodes.is_empty() && list.former.is_empty() => {
+                "no nodes match; `nodes` lists them all".into()
+            }
+            Some(key) if !list.nodes.is_empty() => grouped(&list.nodes, key),
+            _ => table(list),
+        }
+    }
+}
+
+fn grouped(nodes: &[api::Node], key: &str) -> String {
+    let groups = labels::groups(nodes, key)
+        .into_iter()
+        .map(|(title, nodes)| {
+            let active = nodes.iter().filter(|it| it.state == api::NodeState::Active);
+            let (active, all) = (active.count(), plural(nodes.len() as u32, "node"));
+            let table = table(&api::NodeList {
+                nodes,
+                next_cursor: None,
+                former: Vec::new(),
+            });
+            format!("{title}: {active} of {all} active\n{table}")
+        });
+    groups.collect::<Vec<_>>().join("\n\n")
+}
+
+/// What is to be known of a node's state, in few words.
+fn state(node: &api::Node) -> Cell {
+    let mut words = vec![word(node.state)];
+    let living = matches!(
+        node.state,
+        api::NodeState::Active | api::NodeState::Unreachable
+    );
+    let notes = [
+        (node.draining_since.is_some() && living, "draining"),
+        (node.ready == Some(false), "not ready"),
+        (node.refusal.is_some() && living, "refuses"),
+        (node.drift.is_some(), "drift"),
+        (node.gossip_blocked_since.is_some(), "gossip blocked"),
+        (node.free_version_since.is_some(), "free version"),
+        (node.duplicate_since.is_some(), "duplicate id"),
+    ];
+    words.extend(notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
+    let paint = match node.state {
+        api::NodeState::Active if words.len() == 1 => Some(Paint::Good),
+        api::NodeState::Active | api::NodeState::Unreachable => Some(Paint::Warning),
+        api::NodeState::Down => Some(Paint::Bad),
+        api::NodeState::Removed => None,
+    };
+    Cell::painted(words.join(", "), paint)
+}
+
+pub fn table(list: &api::NodeList) -> String {
+    /// Before the columns that a narrow terminal leaves out first.
+    const LABELS_AT: usize = 7;
+    if list.nodes.is_empty() && list.former.is_empty() {
+        return "no nodes yet; create a join token with `token create-join`".into();
+    }
+    let has_labels = list.nodes.iter().any(|it| !it.labels.is_empty());
+    let mut head = vec![
+        "name", "state", "fleet", "version", "desired", "req/s", "p99 ms", "gateway", "address",
+        "id",
+    ];
+    if has_labels {
+        head.insert(LABELS_AT, "labels");
+    }
+    let mut table = Table::new(&head);
+    for node in &list.nodes {
+        let mut row: Vec<Cell> = vec![
+            node.name.as_str().into(),
+            state(node),
+            node.fleet.as_str().into(),
+            or_dash(node.applied_version).into(),
+            or_dash(node.desired_version).into(),
+            one_decimal(node.requests_per_s).into(),
+            one_decimal(node.latency_p99_ms).into(),
+            word(node.gateway).into(),
+            node.gateway_address.as_str().into(),
+            format!("krakend_{}", node.id).into(),
+        ];
+        if has_labels {
+            row.insert(LABELS_AT, or_dash(labels::text(node)).into());
+        }
+        table.add_row(row);
+    }
+    for node in &list.former {
+        let id = format!("krakend_{}", node.id);
+        let mut row = vec![node.name.as_str(), "removed", node.fleet.as_str()];
+        row.resize(head.len() - 1, "-");
+        row.push(&id);
+        table.add_row(row);
+    }
+    table.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::made;
+
+    #[test]
+    fn labels_have_a_column_only_where_some_node_has_any() {
+        let mut list = api::NodeList {
+            nodes: vec![made::node("a", "a", "active"), made::node("b", "b", "down")],
+            next_cursor: None,
+            former: Vec::new(),
+        };
+        assert!(!table(&list).contains("LABELS"));
+        for (key, value) in [("zone", "ams"), ("rack", "2")] {
+            list.nodes[1].labels.insert(key.into(), value.into());
+        }
+        let text = table(&list);
+        assert!(text.contains("LABELS") && text.contains("rack=2,zone=ams"));
+        assert!(grouped(&list.nodes, "zone").starts_with("zone=ams: 0 of 1 node active\n"));
+    }
+}

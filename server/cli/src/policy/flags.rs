@@ -1,0 +1,176 @@
+//! The parts of a policy as flags: of `fleets policy`, and of whatever starts a rollout.
+
+use krakend_api as api;
+use krakend_settings::parse_duration;
+
+use crate::{
+    commands::encode,
+    tables::{span, word},
+};
+
+pub const HEADING: &str = "Rollout";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
+pub struct PolicyFlags {
+    /// Nodes that go first: a number (1), a share (5%), one for each value of a label (each:zone), or 0 for none
+    #[arg(long, value_name = "NODES", help_heading = HEADING)]
+    canary: Option<String>,
+    /// After the canary: how many nodes have the change after each batch (10%,50%, then the rest), the size of every batch
+    /// (each:1), or rest
+    #[arg(long, value_name = "STEPS", help_heading = HEADING)]
+    batches: Option<String>,
+    /// Nodes that may be switching or unreachable at once: a number or a share
+    #[arg(long, value_name = "NODES", help_heading = HEADING)]
+    max_unavailable: Option<String>,
+    /// How long new nodes are compared with old ones before the next batch, for example 10m
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
+    verify: Option<u64>,
+    /// What a failed rollout does
+    #[arg(long, value_name = "ACTION", help_heading = HEADING)]
+    on_failure: Option<OnFailure>,
+    /// Wait for `rollout approve` after the canary; --approval=false does not
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true,
+          hide_possible_values = true, help_heading = HEADING)]
+    approval: Option<bool>,
+    /// How long a node may take to prepare, and to switch, for example 2m
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
+    node_deadline: Option<u64>,
+    /// What to do when there are too few requests to judge by
+    #[arg(long, value_name = "ACTION", help_heading = HEADING)]
+    when_quiet: Option<WhenQuiet>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum OnFailure {
+    /// Return the switched nodes to the last completed version
+    #[value(alias = "roll_back")]
+    RollBack,
+    /// Leave every node as it is until `rollout resume` or `rollout abort`
+    Halt,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum WhenQuiet {
+    /// Wait for more requests, or for `rollout approve`
+    Wait,
+    /// Go on without a comparison
+    Proceed,
+}
+
+impl PolicyFlags {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The policy with what the flags name changed, and the rest kept.
+    pub fn over(&self, kept: api::RolloutPolicy) -> api::RolloutPolicy {
+        let on_failure = self.on_failure.map(|it| match it {
+            OnFailure::RollBack => api::OnFailure::RollBack,
+            OnFailure::Halt => api::OnFailure::Halt,
+        });
+        let when_quiet = self.when_quiet.map(|it| match it {
+            WhenQuiet::Wait => api::WhenQuiet::Wait,
+            WhenQuiet::Proceed => api::WhenQuiet::Proceed,
+        });
+        api::RolloutPolicy {
+            recommended: kept.recommended,
+            canary: self.canary.clone().or(kept.canary),
+            batches: self.batches.clone().or(kept.batches),
+            max_unavailable: self.max_unavailable.clone().or(kept.max_unavailable),
+            verify_s: self.verify.or(kept.verify_s),
+            on_failure: on_failure.or(kept.on_failure),
+            approval: self.approval.or(kept.approval),
+            node_deadline_s: self.node_deadline.or(kept.node_deadline_s),
+            when_quiet: when_quiet.or(kept.when_quiet),
+        }
+    }
+
+    /// As parameters of a query, each `key=value`.
+    pub fn parameters(&self) -> Vec<String> {
+        let named = self.over(api::RolloutPolicy::default());
+        let number = |seconds: u64| seconds.to_string();
+        let pairs = [
+            ("canary", named.canary),
+            ("batches", named.batches),
+            ("max_unavailable", named.max_unavailable),
+            ("verify_s", named.verify_s.map(number)),
+            ("on_failure", named.on_failure.map(word)),
+            ("approval", named.approval.map(|it| it.to_string())),
+            ("node_deadline_s", named.node_deadline_s.map(number)),
+            ("when_quiet", named.when_quiet.map(word)),
+        ];
+        let given = pairs.into_iter();
+        let given = given.filter_map(|(key, value)| Some(format!("{key}={}", encode(&value?))));
+        given.collect()
+    }
+}
+
+/// What follows `fleets policy` to make this policy, so that it can be copied to another fleet.
+pub fn as_typed(policy: &api::RolloutPolicy) -> String {
+    let policy = policy.clone();
+    let flag = |name: &str, value: Option<String>| Some(format!("--{name} {}", value?));
+    let on_failure = policy.on_failure.map(|it| word(it).replace('_', "-"));
+    let words = [
+        policy.recommended.then(|| "recommended".to_owned()),
+        flag("canary", policy.canary),
+        flag("batches", policy.batches),
+        flag("max-unavailable", policy.max_unavailable),
+        flag("verify", policy.verify_s.map(span)),
+        flag("on-failure", on_failure),
+        policy.approval.map(|it| match it {
+            true => "--approval".to_owned(),
+            false => "--approval=false".to_owned(),
+        }),
+        flag("node-deadline", policy.node_deadline_s.map(span)),
+        flag("when-quiet", policy.when_quiet.map(word)),
+    ];
+    words.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::made::typed;
+
+    const ALL: &str = "--canary each:zone --batches 10%,50% --max-unavailable 5% --verify 1h30m \
+        --on-failure roll-back --approval --node-deadline 45s --when-quiet proceed";
+
+    fn flags(line: &str) -> PolicyFlags {
+        typed(line).expect("flags")
+    }
+
+    #[test]
+    fn flags_change_what_they_name_and_keep_the_rest() {
+        let before = flags(ALL).over(api::RolloutPolicy {
+            recommended: true,
+            ..api::RolloutPolicy::default()
+        });
+        assert_eq!(flags("").over(before.clone()), before);
+        assert_eq!(
+            flags("--approval=false --verify 0s").over(before.clone()),
+            api::RolloutPolicy {
+                approval: Some(false),
+                verify_s: Some(0),
+                ..before
+            }
+        );
+    }
+
+    #[test]
+    fn flags_are_sent_as_the_api_spells_them() {
+        assert_eq!(
+            flags(ALL).parameters().join("&"),
+            "canary=each%3Azone&batches=10%25%2C50%25&max_unavailable=5%25&verify_s=5400\
+             &on_failure=roll_back&approval=true&node_deadline_s=45&when_quiet=proceed"
+        );
+        assert!(flags("").parameters().is_empty());
+    }
+
+    #[test]
+    fn a_policy_is_shown_as_it_is_typed() {
+        for line in [ALL, "--on-failure halt --approval=false"] {
+            let policy = flags(line).over(api::RolloutPolicy::default());
+            assert_eq!(as_typed(&policy), line);
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! What people read of a staged rollout, wherever it is told.
+
+use krakend_api::{self as api, RolloutAction as Action, RolloutPhase as Phase};
+
+use crate::{
+    fleets::flag,
+    table::Paint,
+    tables::{plural, span, word},
+};
+
+/// `rolled back`
+pub fn phase(phase: Phase) -> String {
+    word(phase).replace('_', " ")
+}
+
+pub fn paint(phase: Phase) -> Option<Paint> {
+    match phase {
+        Phase::Complete => Some(Paint::Good),
+        Phase::AwaitingApproval | Phase::Paused => Some(Paint::Warning),
+        Phase::Halted | Phase::RollingBack | Phase::RolledBack => Some(Paint::Bad),
+        Phase::Pending | Phase::Canary | Phase::Rolling | Phase::Verifying | Phase::Superseded => {
+            None
+        }
+    }
+}
+
+/// `v2`, `restart`, `gateway krakend`
+pub fn change(rollout: &api::RolloutSummary) -> String {
+    match (rollout.change, rollout.gateway) {
+        (api::RolloutChange::Version, _) => format!("v{}", rollout.version),
+        (api::RolloutChange::Gateway, Some(gateway)) => format!("gateway {}", word(gateway)),
+        (other, _) => word(other),
+    }
+}
+
+/// `rollout 7 (v2)`
+pub fn name(rollout: &api::RolloutSummary) -> String {
+    format!("rollout {} ({})", rollout.id, change(rollout))
+}
+
+/// The manager's sentence, with the reason where it does not have it.
+pub fn sentence(rollout: &api::RolloutSummary) -> String {
+    let message = &rollout.message;
+    match &rollout.reason {
+        Some(reason) if !message.contains(&reason.message) => {
+            format!("{message} ({})", reason.message)
+        }
+        _ => message.clone(),
+    }
+}
+
+/// `rollout 7 (v2): SENTENCE`
+pub fn line(rollout: &api::RolloutSummary) -> String {
+    format!("{}: {}", name(rollout), sentence(rollout))
+}
+
+/// `rollout approve 7 --fleet edge`, in backticks.
+pub fn command(verb: &str, rollout: &api::RolloutSummary) -> String {
+    format!("`rollout {verb} {}{}`", rollout.id, flag(&rollout.fleet))
+}
+
+/// What somebody can do about a rollout that waits or failed; nothing while it goes on by itself or ended well.
+pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
+    // A retry is possible earlier, but going back or on comes first.
+    let is_due = |action| action != Action::Retry || rollout.phase == Phase::RolledBack;
+    let can = |action| rollout.actions.contains(&action) && is_due(action);
+    let stands = [Action::Approve, Action::Resume, Action::Retry];
+    let is_doubted = rollout.phase == Phase::Complete && rollout.reason.is_some();
+    if !stands.into_iter().any(can) && !is_doubted {
+        return None;
+    }
+    let back = match rollout.change {
+        api::RolloutChange::Version => format!("goes back to v{}", rollout.from_version),
+        api::RolloutChange::Gateway => "goes back".into(),
+        api::RolloutChange::Restart => "ends it".into(),
+    };
+    let on = match rollout.phase {
+        Phase::Halted => "accepts this and goes on",
+        Phase::Verifying => "goes on without waiting",
+        _ => "goes on",
+    };
+    let offers = [
+        (Action::Approve, on),
+        (Action::Resume, on),
+        (Action::Abort, back.as_str()),
+        (Action::Retry, "tries the same again"),
+    ];
+    let offers = offers.into_iter().filter(|(action, _)| can(*action));
+    let offers = offers.map(|(action, does)| format!("{} {does}", command(&word(action), rollout)));
+    let mut offers: Vec<_> = offers.collect();
+    if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
+        offers.insert(0, "publish a corrected version".into());
+    }
+    (!offers.is_empty()).then(|| offers.join(", or "))
+}
+
+/// The text, and below it what to do.
+pub fn with_advice(text: String, rollout: &api::RolloutSummary) -> String {
+    match advice(rollout) {
+        Some(advice) => format!("{text}\n{advice}"),
+        None => text,
+    }
+}
+
+/// `a canary of 1 node, then 2 batches of 1 node`
+pub fn batches(sizes: &[u32], has_canary: bool) -> String {
+    let (canary, rest) = match (sizes, has_canary) {
+        ([], _) => return "no node is active".into(),
+        ([all], false) => return format!("{} in one batch", plural(*all, "node")),
+        ([canary, rest @ ..], true) => (Some(*canary), rest),
+        (rest, false) => (None, rest),
+    };
+    let canary = canary.map(|size| format!("a canary of {}", plural(size, "node")));
+    let runs = rest.chunk_by(|a, b| a == b).map(|run| match run.len() {
+        1 => plural(run[0], "node"),
+        count => format!("{count} batches of {}", plural(run[0], "node")),
+    });
+    let steps: Vec<_> = canary.into_iter().chain(runs).collect();
+    steps.join(", then ")
+}
+
+/// Each rule with its label.
+pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
+    let quiet = match rules.when_quiet {
+        api::WhenQuiet::Wait => "waits for more",
+        api::WhenQuiet::Proceed => "goes on",
+    };
+    let verify = match rules.verify_s {
+        0 => "no comparison between batches".into(),
+        seconds => format!(
+            "new against old for {} between batches; with too few requests it {quiet}",
+            span(seconds)
+        ),
+    };
+    let approval = match rules.approval {
+        true => "waits for `rollout approve` after the canary",
+        false => "not needed",
+    };
+    let failure = match rules.on_failure {
+        api::OnFailure::RollBack => "rolls back",
+        api::OnFailure::Halt => "halts until somebody resumes or aborts",
+    };
+    let nodes = format!(
+        "at most {} switching or unreachable at once; each has {} to prepare, and to switch",
+        rules.max_unavailable,
+        span(rules.node_deadline_s)
+    );
+    vec![
+        ("Verify", verify),
+        ("Approval", approval.into()),
+        ("On failure", failure.into()),
+        ("Nodes", nodes),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::made::summary;
+
+    #[test]
+    fn batches_of_one_size_are_told_once() {
+        for (sizes, has_canary, told) in [
+            (&[][..], true, "no node is active"),
+            (&[3], false, "3 nodes in one batch"),
+            (&[1], true, "a canary of 1 node"),
+            (&[1; 900], false, "900 batches of 1 node"),
+            (
+                &[2, 2, 2, 5],
+                true,
+                "a canary of 2 nodes, then 2 batches of 2 nodes, then 5 nodes",
+            ),
+        ] {
+            assert_eq!(batches(sizes, has_canary), told);
+        }
+    }
+
+    #[test]
+    fn who_has_to_act_reads_the_commands_and_nobody_else_does() {
+        let told = |phase, actions: &[Action]| advice(&summary(phase, actions));
+        assert_eq!(told(Phase::Rolling, &[Action::Pause, Action::Abort]), None);
+        assert_eq!(told(Phase::Complete, &[Action::Abort]), None);
+        assert_eq!(told(Phase::RollingBack, &[Action::Retry]), None);
+        assert_eq!(
+            told(Phase::AwaitingApproval, &[Action::Abort, Action::Approve]).expect("advice"),
+            "`rollout approve 7 --fleet edge` goes on, or `rollout abort 7 --fleet edge` goes back to v1"
+        );
+        assert_eq!(
+            told(Phase::RolledBack, &[Action::Retry]).expect("advice"),
+            "publish a corrected version, or `rollout retry 7 --fleet edge` tries the same again"
+        );
+    }
+
+    #[test]
+    fn a_finding_after_the_end_is_told_once_and_with_the_way_back() {
+        let mut rollout = summary(Phase::Complete, &[Action::Abort]);
+        rollout.reason = Some(api::RolloutReason {
+            kind: "errors".into(),
+            message: "4 % fail".into(),
+            node: None,
+        });
+        assert_eq!(
+            with_advice(line(&rollout), &rollout),
+            "rollout 7 (v2): its sentence (4 % fail)\n`rollout abort 7 --fleet edge` goes back to v1"
+        );
+        rollout.message = "complete, but 4 % fail".into();
+        assert_eq!(sentence(&rollout), rollout.message);
+    }
+}
