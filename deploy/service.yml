@@ -23,6 +23,10 @@ seed: 192.168.1.100:7000
 # What people see; the id does not depend on it. Default: the host's name.
 #name: gateway-1
 
+# Rollouts choose their canaries by these (`each:zone`), and people find nodes by them. At most 32. A key has letters, digits and
+# `_ - . /`, a value anything printable but a comma and `=`; each at most 63 characters. As flag or variable: zone=ams,rack=r12
+#labels: {zone: ams, rack: r12}
+
 # Gossip, UDP. Managers and nodes must reach each other here, all to all.
 #gossip_listen: 0.0.0.0:7000
 
@@ -30,6 +34,7 @@ seed: 192.168.1.100:7000
 #gossip_advertise: gateway-1.example.org:7000
 
 # `auto` takes a real KrakenD where there is one, else the engine inside the program; `krakend` and `embedded` insist.
+# Only `auto` follows when the fleet changes its engine, and then keeps that one.
 #gateway: auto
 
 # The krakend program. Default: the one on the PATH.

@@ -1,7 +1,9 @@
 //! Carries orders out, one at a time, whatever becomes of the session that brought them.
 
 pub mod download;
+mod prepare;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,8 +14,9 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::orders::{Decision, Order, Standing, Wanted, decide};
-use crate::runtime::{ApplyError, Runtime};
+use crate::runtime::{Applied, ApplyError, EngineKind, Runtime};
 use crate::store::{LastGood, Store, StoreError};
+use prepare::Prepared;
 
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -33,6 +36,19 @@ pub struct Applier {
     answers: watch::Sender<Option<Acknowledgement>>,
     /// The document that serves, as it was downloaded.
     document: Mutex<Option<Arc<Vec<u8>>>>,
+    prepared: Mutex<Option<Prepared>>,
+    /// Grows when work on an order begins and when it ends: odd while it lasts.
+    turn: AtomicU64,
+    /// Why the engine of the newest order is not followed, as it was told.
+    unfollowed: Mutex<Option<String>>,
+}
+
+/// A time in which one order serves and no other is being carried out. Two are equal when nothing came between them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Calm {
+    /// Of the order.
+    pub generation: u64,
+    turn: u64,
 }
 
 /// Why an order was not carried out; it is tried again.
@@ -53,6 +69,8 @@ impl Applier {
             last_good: store.last_good()?,
             serving: false,
             refused: None,
+            restarted: None,
+            engine: runtime.kind().engine(),
         };
         Ok(Self {
             store,
@@ -61,6 +79,9 @@ impl Applier {
             tasks: watch::Sender::new(None),
             answers: watch::Sender::new(None),
             document: Mutex::new(None),
+            prepared: Mutex::new(None),
+            turn: AtomicU64::new(0),
+            unfollowed: Mutex::new(None),
         })
     }
 
@@ -79,7 +100,7 @@ impl Applier {
         match self.runtime.apply(&document).await {
             Ok(applied) => {
                 let mut standing = self.standing();
-                self.serves(document);
+                self.serves(Arc::new(document));
                 standing.serving = true;
                 if let Some(good) = &mut standing.last_good {
                     good.rendered = Digest(applied.rendered_digest);
@@ -103,6 +124,15 @@ impl Applier {
             good.rendered = Digest(rendered);
         }
         Some(good)
+    }
+
+    /// `None` while no version serves, or an order is being carried out.
+    pub fn calm(&self) -> Option<Calm> {
+        let standing = self.standing();
+        let turn = self.turn.load(Ordering::SeqCst);
+        let is_calm = standing.serving && turn.is_multiple_of(2);
+        let generation = standing.last_good.filter(|_| is_calm)?.generation;
+        Some(Calm { generation, turn })
     }
 
     /// The newest answer, a refusal included.
@@ -154,7 +184,7 @@ impl Applier {
     }
 
     async fn carry_out(&self, task: &Task) -> Result<(), Obstacle> {
-        let order = &task.order;
+        let order = &self.as_far_as_followed(&task.order).await;
         let decision = decide(order, &self.standing());
         if decision != Decision::Ignore && order.at > self.standing().seen {
             // Before anything else: after a crash an older order must not win.
@@ -176,54 +206,107 @@ impl Applier {
             Decision::RefuseAgain => self.answers.send_modify(|_| {}),
             Decision::Acknowledge => self.acknowledge(),
             Decision::Renumber => {
+                let _working = Working::on(&self.turn);
                 let rendered = self.standing().last_good.map(|good| good.rendered);
                 self.keep(order, wanted, rendered.unwrap_or(Digest([0; 32])))?;
             }
-            Decision::Apply => self.apply(task, wanted).await?,
+            Decision::Restart => self.restart_for(order, wanted).await?,
+            Decision::Apply => self.apply(order, wanted, &task.manager, None).await?,
+            Decision::ChangeEngine(to) => {
+                self.apply(order, wanted, &task.manager, Some(to)).await?
+            }
         }
         Ok(())
     }
 
-    async fn apply(&self, task: &Task, wanted: &Wanted) -> Result<(), Obstacle> {
-        let number = wanted.number;
-        let document = match self.store.document(&wanted.digest, &wanted.body_sha256) {
-            Some(document) => document,
-            None => download::document(task.manager.clone(), wanted).await?,
+    /// Without an engine that this node cannot have: the version matters more.
+    async fn as_far_as_followed(&self, order: &Order) -> Order {
+        let mut order = order.clone();
+        let Some(engine) = order.engine else {
+            return order;
         };
+        let reason = self.runtime.offers(engine).await.err().map(|it| it.text);
+        let mut told = self
+            .unfollowed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(reason) = &reason {
+            order.engine = None;
+            if told.as_ref() != Some(reason) {
+                tracing::warn!(
+                    "the fleet runs on {engine}, but this node keeps its engine: {reason}"
+                );
+            }
+        }
+        *told = reason;
+        order
+    }
+
+    async fn restart_for(&self, order: &Order, wanted: &Wanted) -> Result<(), Obstacle> {
+        let _working = Working::on(&self.turn);
+        match self.restart().await {
+            Ok(applied) => {
+                tracing::info!("a rollout restarted the gateway");
+                self.standing().restarted = Some(order.restart());
+                self.keep(order, wanted, Digest(applied.rendered_digest))?;
+            }
+            Err(error @ ApplyError::Stopping) => return Err(Obstacle::Gateway(error)),
+            Err(error) => self.refuse(order, wanted, format!("the restart failed: {error}")),
+        }
+        Ok(())
+    }
+
+    /// With the engine that runs, unless another one is named.
+    async fn apply(
+        &self,
+        order: &Order,
+        wanted: &Wanted,
+        manager: &NodeServiceClient<Channel>,
+        other: Option<EngineKind>,
+    ) -> Result<(), Obstacle> {
+        let _working = Working::on(&self.turn);
+        let number = wanted.number;
+        let document = self.fetch(manager.clone(), wanted).await?;
         self.store.set_document(&wanted.digest, &document)?;
+        self.forget_prepared(wanted);
         // The dashboard shows these lines as steps (web/src/pure/steps.rs).
         let bytes = document.len();
         tracing::info!("version {number} is received, {bytes} bytes");
-        let outcome = match self.runtime.check(&document).await {
-            Ok(()) => {
-                tracing::info!("the gateway has checked version {number}");
-                self.runtime.apply(&document).await
-            }
-            Err(error) => Err(error),
+        let outcome = match other {
+            Some(engine) => self.runtime.change_engine(engine, &document).await,
+            None => self.check_and_serve(number, &document).await,
         };
-        match outcome {
+        let refusal = match outcome {
             Ok(applied) => {
                 self.serves(document);
-                self.keep(&task.order, wanted, Digest(applied.rendered_digest))?;
+                if let Some(engine) = other {
+                    let mut standing = self.standing();
+                    standing.engine = engine;
+                    standing.restarted = Some(order.restart());
+                }
+                self.keep(order, wanted, Digest(applied.rendered_digest))?;
                 self.store.forget_documents(&wanted.digest);
                 tracing::info!("serving version {number}");
-                Ok(())
+                return Ok(());
             }
-            Err(ApplyError::Refused(refusal)) => {
-                self.refuse(&task.order, wanted, refusal.text);
-                Ok(())
-            }
-            Err(error @ ApplyError::NotHealthy { .. }) => {
-                self.refuse(&task.order, wanted, error.to_string());
-                Ok(())
-            }
-            Err(error) => Err(Obstacle::Gateway(error)),
-        }
+            Err(ApplyError::Refused(refusal)) => refusal.text,
+            Err(error @ ApplyError::NotHealthy { .. }) => error.to_string(),
+            Err(error @ ApplyError::Io { .. }) if other.is_some() => error.to_string(),
+            Err(error) => return Err(Obstacle::Gateway(error)),
+        };
+        self.refuse(order, wanted, refusal);
+        Ok(())
     }
 
-    fn serves(&self, document: Vec<u8>) {
+    async fn check_and_serve(&self, number: u64, document: &[u8]) -> Result<Applied, ApplyError> {
+        self.runtime.check(document).await?;
+        tracing::info!("the gateway has checked version {number}");
+        self.runtime.apply(document).await
+    }
+
+    fn serves(&self, document: Arc<Vec<u8>>) {
         let mut kept = self.document.lock().unwrap_or_else(PoisonError::into_inner);
-        *kept = Some(Arc::new(document));
+        *kept = Some(document);
     }
 
     /// The document of the version that serves, as it was published.
@@ -232,8 +315,20 @@ impl Applier {
         self.applied().and(kept.clone())
     }
 
+    /// Starts the gateway anew from what it serves.
+    ///
+    /// # Errors
+    /// The gateway before serves on.
+    pub async fn restart(&self) -> Result<Applied, ApplyError> {
+        // What it would be started from after the next reboot.
+        if let Err(error) = self.restore_document() {
+            tracing::error!("cannot rewrite the stored configuration: {error}");
+        }
+        self.runtime.restart().await
+    }
+
     /// Writes the stored document of the version that serves anew, in case somebody else has changed it.
-    pub fn restore_document(&self) -> Result<(), StoreError> {
+    fn restore_document(&self) -> Result<(), StoreError> {
         let kept = {
             let kept = self.document.lock().unwrap_or_else(PoisonError::into_inner);
             kept.clone()
@@ -245,6 +340,7 @@ impl Applier {
     }
 
     fn keep(&self, order: &Order, wanted: &Wanted, rendered: Digest) -> Result<(), StoreError> {
+        let chosen = self.standing().last_good.and_then(|good| good.engine);
         let good = LastGood {
             epoch: order.at.epoch,
             generation: order.at.generation,
@@ -252,6 +348,7 @@ impl Applier {
             digest: wanted.digest,
             body_sha256: wanted.body_sha256,
             rendered,
+            engine: order.engine.or(chosen),
         };
         self.store.set_last_good(&good)?;
         {
@@ -284,6 +381,22 @@ impl Applier {
 
     fn standing(&self) -> MutexGuard<'_, Standing> {
         self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Work on an order, until it is dropped.
+struct Working<'a>(&'a AtomicU64);
+
+impl<'a> Working<'a> {
+    fn on(turn: &'a AtomicU64) -> Self {
+        turn.fetch_add(1, Ordering::SeqCst);
+        Self(turn)
+    }
+}
+
+impl Drop for Working<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 

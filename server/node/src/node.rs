@@ -136,6 +136,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     };
     let sampler = Arc::new(Sampler::new(
         runtime.clone(),
+        applier.clone(),
         spool.clone(),
         settings.sample_period,
         totals,
@@ -328,12 +329,14 @@ async fn start_gateway(
     local: Option<&[u8]>,
 ) -> anyhow::Result<Arc<dyn Runtime>> {
     let last = store.last_good()?;
+    let chosen = last.and_then(|good| good.engine);
     let last = last.and_then(|good| store.document(&good.digest, &good.body_sha256));
     let listen = settings
         .listen
         .unwrap_or_else(|| address_of(last.as_deref().or(local)));
     let kind = settings.gateway.with(settings.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, store.path("gateway"));
+    options.chosen = chosen;
     options.krakend_path.clone_from(&settings.krakend_bin);
     options.revocations = Some(store.path("revoked-tokens"));
     options.drain_timeout = settings.shutdown_grace;

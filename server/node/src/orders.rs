@@ -4,6 +4,7 @@ use krakend_domain::Digest;
 use krakend_proto::node::Desired;
 use krakend_proto::{FieldError, digest_from};
 
+use crate::runtime::EngineKind;
 use crate::store::{LastGood, Seen};
 
 /// An order: which version this node shall serve.
@@ -12,6 +13,10 @@ pub struct Order {
     pub at: Seen,
     /// `None`: the fleet has no version yet.
     pub version: Option<Wanted>,
+    /// A gateway whose order is of this epoch and a lower generation is restarted.
+    pub restart_generation: u64,
+    /// `None`: the one that runs.
+    pub engine: Option<EngineKind>,
 }
 
 /// A version to serve.
@@ -38,12 +43,25 @@ impl Order {
             epoch: desired.epoch,
             generation: desired.generation,
         };
-        Ok(Self { at, version })
+        Ok(Self {
+            at,
+            version,
+            restart_generation: desired.restart_generation,
+            engine: EngineKind::named(&desired.gateway_kind),
+        })
+    }
+
+    /// Names the restart that it asks for.
+    pub fn restart(&self) -> Seen {
+        Seen {
+            epoch: self.at.epoch,
+            generation: self.restart_generation,
+        }
     }
 }
 
 /// What the node is at when an order comes.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Standing {
     /// The highest order ever taken.
     pub seen: Seen,
@@ -52,6 +70,10 @@ pub struct Standing {
     pub serving: bool,
     /// The order that the gateway refused last.
     pub refused: Option<Seen>,
+    /// The restart that was done last, also where its order could not be stored as the last good one.
+    pub restarted: Option<Seen>,
+    /// The one that runs.
+    pub engine: EngineKind,
 }
 
 /// What to do about an order.
@@ -67,8 +89,12 @@ pub enum Decision {
     RefuseAgain,
     /// The same document under a newer order.
     Renumber,
+    /// The same document under a newer order, in a gateway that is started anew.
+    Restart,
     /// Download, check, serve.
     Apply,
+    /// The same with the other engine.
+    ChangeEngine(EngineKind),
 }
 
 /// Decides about an order from an authenticated session.
@@ -82,10 +108,16 @@ pub fn decide(order: &Order, standing: &Standing) -> Decision {
     if standing.refused == Some(order.at) {
         return Decision::RefuseAgain;
     }
+    if let Some(engine) = order.engine.filter(|it| *it != standing.engine) {
+        return Decision::ChangeEngine(engine);
+    }
     match &standing.last_good {
         Some(good) if good.digest == wanted.digest && standing.serving => {
+            let is_due = good.epoch == order.at.epoch && good.generation < order.restart_generation;
             if good.seen() == order.at {
                 Decision::Acknowledge
+            } else if is_due && standing.restarted != Some(order.restart()) {
+                Decision::Restart
             } else {
                 Decision::Renumber
             }
@@ -110,7 +142,12 @@ mod tests {
             size_bytes: 2,
         };
         let version = (digest > 0).then_some(version);
-        Order { at, version }
+        Order {
+            at,
+            version,
+            restart_generation: 0,
+            engine: None,
+        }
     }
 
     fn standing(seen: Seen, digest: u8) -> Standing {
@@ -121,12 +158,15 @@ mod tests {
             digest: Digest([digest; 32]),
             body_sha256: Digest([0; 32]),
             rendered: Digest([0; 32]),
+            engine: None,
         };
         Standing {
             seen,
             last_good: (digest > 0).then_some(good),
             serving: digest > 0,
             refused: None,
+            restarted: None,
+            engine: EngineKind::Embedded,
         }
     }
 
@@ -151,6 +191,53 @@ mod tests {
                 "{order:?} {standing:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_gateway_is_restarted_once_for_each_restart_generation_of_its_epoch() {
+        use Decision::*;
+        let restarting = |at, digest| Order {
+            restart_generation: 5,
+            ..order(at, digest)
+        };
+        let table = [
+            (restarting(at(1, 5), 6), standing(at(1, 4), 6), Restart),
+            // It was away when the restart was ordered.
+            (restarting(at(1, 8), 6), standing(at(1, 4), 6), Restart),
+            (restarting(at(1, 5), 6), standing(at(1, 5), 6), Acknowledge),
+            (restarting(at(1, 8), 6), standing(at(1, 5), 6), Renumber),
+            (restarting(at(2, 5), 6), standing(at(1, 4), 6), Renumber),
+            (restarting(at(1, 5), 7), standing(at(1, 4), 6), Apply),
+        ];
+        for (order, standing, expected) in table {
+            let decided = decide(&order, &standing);
+            assert_eq!(decided, expected, "{order:?} {standing:?}");
+        }
+        let mut unstored = standing(at(1, 4), 6);
+        unstored.restarted = Some(at(1, 5));
+        assert_eq!(decide(&restarting(at(1, 5), 6), &unstored), Renumber);
+    }
+
+    #[test]
+    fn the_engine_changes_only_where_another_one_runs() {
+        let naming = |engine, at| Order {
+            engine: Some(engine),
+            ..order(at, 6)
+        };
+        let (other, same) = (EngineKind::Krakend, EngineKind::Embedded);
+        let mut standing = standing(at(1, 4), 6);
+        for (order, expected) in [
+            (naming(other, at(1, 5)), Decision::ChangeEngine(other)),
+            // Its settings did not allow it when the order first came.
+            (naming(other, at(1, 4)), Decision::ChangeEngine(other)),
+            (naming(other, at(1, 3)), Decision::Ignore),
+            (naming(same, at(1, 5)), Decision::Renumber),
+        ] {
+            assert_eq!(decide(&order, &standing), expected, "{order:?}");
+        }
+        standing.refused = Some(at(1, 5));
+        let again = decide(&naming(other, at(1, 5)), &standing);
+        assert_eq!(again, Decision::RefuseAgain);
     }
 
     #[test]

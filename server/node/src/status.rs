@@ -131,6 +131,7 @@ impl StatusBoard {
         json!({
             "node_id": status.node.as_ref().map(|(id, _)| id.to_string()),
             "name": self.settings.name,
+            "labels": self.settings.labels,
             "fleet": status.node.map(|(_, fleet)| fleet),
             "version": env!("CARGO_PKG_VERSION"),
             "state": state,

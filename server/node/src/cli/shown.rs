@@ -25,6 +25,7 @@ pub fn status(status: &Value) -> String {
     let mut add = |name: &str, text: Option<String>| {
         lines.extend(text.map(|text| format!("{name:<12}{text}")));
     };
+    add("Labels", labels(&status["labels"]));
     let refusal = &status["refusal"];
     add(
         "Refuses",
@@ -74,6 +75,12 @@ pub fn members(answer: &Value) -> String {
         lines.push(format!("{id:<38}{role:<9}{address:<23}{state}{mark}"));
     }
     lines.join("\n")
+}
+
+fn labels(labels: &Value) -> Option<String> {
+    let labels = labels.as_object().filter(|it| !it.is_empty())?.iter();
+    let labels = labels.map(|(key, value)| format!("{key}={}", plain(value)));
+    Some(labels.collect::<Vec<_>>().join(", "))
 }
 
 /// Names for people, which the licence's issuer chose.
@@ -140,7 +147,7 @@ mod tests {
             "node_id": "9e45e7ca", "name": "gw-1", "fleet": "default", "version": "0.1.0",
             "state": "joined", "message": null, "manager": "m:7000", "term": 3, "ready": true,
             "draining": true, "gateway": {"kind": "embedded", "version": "v", "address": "a:8080"},
-            "applied": {"number": 6}, "refusal": null, "mode": "cluster", "free_version": null,
+            "applied": {"number": 6}, "labels": {}, "refusal": null, "mode": "cluster", "free_version": null,
             "lease": {"level": "business", "max_nodes": 9, "remaining_ms": 90_000}, "samples_waiting": 0,
             "limits": {"features": ["support"]},
         });
@@ -159,9 +166,11 @@ mod tests {
         node["mode"] = "free".into();
         node["free_version"] = json!({"reason": "the lease has ended", "since": "t"});
         node["samples_waiting"] = 4.into();
+        node["labels"] = json!({"rack": "12", "zone": "ams"});
         let lost = status(&node);
         for line in [
             "Mode        free: the lease has ended, since t",
+            "Labels      rack=12, zone=ams",
             "Trouble     nobody is reached",
             "Statistics  4 samples wait for a manager",
         ] {

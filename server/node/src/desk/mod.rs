@@ -122,11 +122,7 @@ impl Desk {
         match question.question {
             Some(Asked::Restart(_)) => {
                 let began = Instant::now();
-                // What it would be started from after the next reboot.
-                if let Err(error) = self.applier.restore_document() {
-                    tracing::error!("cannot rewrite the stored configuration: {error}");
-                }
-                match self.runtime.restart().await {
+                match self.applier.restart().await {
                     Ok(_) => tracing::info!("an operator restarted the gateway"),
                     Err(error) => answer.problem = error.to_string(),
                 }
@@ -153,8 +149,8 @@ impl Desk {
                 Ok(document) => answer.document = document.into(),
                 Err(problem) => answer.problem = problem,
             },
-            // The session answers that one, which has the manager to download from.
-            Some(Asked::CheckDocument(_)) | None => {
+            // The session answers these: it has the manager to download from.
+            Some(Asked::CheckDocument(_) | Asked::Prepare(_)) | None => {
                 answer.problem = format!(
                     "this node's version ({}) does not support that request: upgrade it",
                     env!("CARGO_PKG_VERSION")

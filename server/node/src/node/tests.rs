@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{SocketAddr as UnixAddress, UnixDatagram};
 use std::path::Path;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -16,6 +17,7 @@ use tokio::runtime::{Builder, Runtime as Tokio};
 
 use super::*;
 use crate::disk::hanging::hang;
+use crate::runtime::EngineKind;
 use crate::settings::{GatewayChoice, Partial};
 use crate::store::{Enrolled, LastGood, enrolled_as};
 
@@ -61,6 +63,7 @@ fn prepare(directory: &Path) {
         digest,
         body_sha256: digest,
         rendered: digest,
+        engine: None,
     };
     store.set_last_good(&good).expect("written");
 }
@@ -228,4 +231,36 @@ fn what_a_node_counts_before_it_has_reached_a_manager_has_its_bytes() {
         let mut codes = samples.flat_map(|it| it.endpoints).flat_map(|it| it.status);
         codes.any(|(code, _)| code == krakend_domain::EndpointSample::BYTES_SENT)
     });
+}
+
+#[tokio::test]
+async fn a_node_starts_with_the_stored_engine_unless_its_settings_pin_the_other() {
+    use EngineKind::{Embedded, Krakend};
+    let dir = tempfile::tempdir().expect("a directory");
+    let (data, program) = (dir.path().join("data"), dir.path().join("krakend"));
+    std::fs::write(&program, "#!/bin/sh\necho 'KrakenD Version: 2.13.8'").expect("written");
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).expect("set");
+    prepare(&data);
+    let store = Store::open(&data).expect("opened");
+    let good = store.last_good().expect("read").expect("a version");
+    for (setting, engine, expected) in [
+        (GatewayChoice::Auto, None, Krakend),
+        (GatewayChoice::Auto, Some(Embedded), Embedded),
+        (GatewayChoice::Auto, Some(Krakend), Krakend),
+        (GatewayChoice::Krakend, Some(Embedded), Krakend),
+        (GatewayChoice::Embedded, Some(Krakend), Embedded),
+    ] {
+        let stored = store.set_last_good(&LastGood { engine, ..good });
+        stored.expect("written");
+        let flags = Partial {
+            gateway: Some(setting),
+            krakend_bin: Some(program.clone()),
+            listen: Some(([127, 0, 0, 1], 0).into()),
+            ..Partial::default()
+        };
+        let settings = Settings::load(flags, [], None).expect("settings");
+        let runtime = start_gateway(&settings, &store, None).await;
+        let started = runtime.expect("started").kind().engine();
+        assert_eq!(started, expected, "{setting:?}, {engine:?}");
+    }
 }

@@ -1,11 +1,13 @@
 //! What the rest of the node may ask of a gateway, whichever one it is.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use krakend_gateway::StatisticsSnapshot;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
@@ -21,6 +23,51 @@ pub enum RuntimeKind {
     },
     /// The engine inside this process.
     Embedded,
+}
+
+impl RuntimeKind {
+    /// Without the version.
+    pub fn engine(&self) -> EngineKind {
+        match self {
+            Self::Krakend { .. } => EngineKind::Krakend,
+            Self::Embedded => EngineKind::Embedded,
+        }
+    }
+}
+
+/// The engines that a node can change between.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum EngineKind {
+    /// A real KrakenD.
+    Krakend,
+    /// The engine inside this process.
+    Embedded,
+}
+
+impl EngineKind {
+    /// As settings and managers call it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Krakend => "krakend",
+            Self::Embedded => "embedded",
+        }
+    }
+
+    /// The one of this [`name`](Self::name).
+    pub fn named(name: &str) -> Option<Self> {
+        let mut all = [Self::Krakend, Self::Embedded].into_iter();
+        all.find(|it| it.name() == name)
+    }
+}
+
+impl fmt::Display for EngineKind {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str(match self {
+            Self::Krakend => "KrakenD",
+            Self::Embedded => "the embedded gateway",
+        })
+    }
 }
 
 /// The gateway does not take this configuration. Nothing has changed.
@@ -94,12 +141,36 @@ pub trait Runtime: Send + Sync {
     /// [`ApplyError::Refused`] with the gateway's words, or `Io` when the check could not be run.
     async fn check(&self, document: &[u8]) -> Result<(), ApplyError>;
 
+    /// Tries all that could keep `engine` from serving `document` well: its check, a start that serves nobody, plugins,
+    /// certificates, files and ports. Changes nothing that serves.
+    ///
+    /// # Errors
+    /// [`ApplyError::Refused`] or `NotHealthy` when it would not serve; any other may pass.
+    async fn rehearse(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError>;
+
     /// Serves `document` from now on. Requests that run when it is called end
     /// under the configuration they began with; none is lost.
     ///
     /// # Errors
     /// See [`ApplyError`]: the configuration before stays.
     async fn apply(&self, document: &[u8]) -> Result<Applied, ApplyError>;
+
+    /// Whether this node has `engine`, and its settings allow it.
+    ///
+    /// # Errors
+    /// What to do about it.
+    async fn offers(&self, engine: EngineKind) -> Result<(), Refusal>;
+
+    /// As [`Runtime::apply`], with `engine` from now on. The public port and its connections stay, and so do statistics,
+    /// restarts and draining.
+    ///
+    /// # Errors
+    /// See [`ApplyError`]: the engine before serves on.
+    async fn change_engine(
+        &self,
+        engine: EngineKind,
+        document: &[u8],
+    ) -> Result<Applied, ApplyError>;
 
     /// Starts the gateway anew from the configuration that it serves: a second process takes over while the first one
     /// ends its requests. The embedded engine builds its routes and connections anew.
@@ -129,9 +200,7 @@ pub trait Runtime: Send + Sync {
     ///
     /// # Errors
     /// Why it stands for none, in words.
-    fn source_of(&self, found: Vec<u8>, _source: Option<&[u8]>) -> Result<Vec<u8>, String> {
-        Ok(found)
-    }
+    fn source_of(&self, found: Vec<u8>, source: Option<&[u8]>) -> Result<Vec<u8>, String>;
 
     /// The digest of what serves now, `None` without a configuration. It
     /// changes when a gateway that died was started again on other ports.
@@ -149,26 +218,14 @@ pub trait Runtime: Send + Sync {
     ///
     /// # Errors
     /// Why there is nothing to compare, in words.
-    async fn compare(
-        &self,
-        _document: &[u8],
-        _share: u8,
-    ) -> Result<mpsc::Receiver<Compared>, String> {
-        Err(
-            "this node runs the embedded gateway already: there is no KrakenD to compare it with"
-                .into(),
-        )
-    }
+    async fn compare(&self, document: &[u8], share: u8)
+    -> Result<mpsc::Receiver<Compared>, String>;
 
     /// The process that serves; `None` while there is none, and where it is this one.
-    fn process_id(&self) -> Option<u32> {
-        None
-    }
+    fn process_id(&self) -> Option<u32>;
 
     /// How often a gateway that died was started again; grows only.
-    fn restarts(&self) -> u32 {
-        0
-    }
+    fn restarts(&self) -> u32;
 
     /// Stops accepting, answers what is open (with `Connection: close`), then
     /// stops the gateway; all within `grace` plus the gateway's stop limit.

@@ -1,129 +1,110 @@
-//! The embedded engine as a runtime.
+//! The engine in this process.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
-use krakend_gateway::{Engine, ServiceConfig, Statistics, StatisticsSnapshot, Strictness, parse};
+use krakend_gateway::{Engine, ServiceConfig, Statistics, Strictness, parse};
 use sha2::{Digest, Sha256};
 
 use super::krakend::EngineRevoker;
-use super::public::PublicPort;
-use super::{Applied, ApplyError, Refusal, Runtime, RuntimeKind, RuntimeOptions, StartError};
+use super::{Applied, ApplyError, Refusal};
+use crate::disk::aside;
+
+/// What the engine has while KrakenD serves: no routes and no ports.
+const NOTHING: &[u8] = br#"{"version": 3, "endpoints": []}"#;
 
 /// See the module.
-pub(crate) struct EmbeddedRuntime {
+pub(super) struct Embedded {
     engine: Engine,
-    port: PublicPort<Engine>,
     revoker: EngineRevoker,
     digest: Mutex<Option<[u8; 32]>>,
 }
 
-impl EmbeddedRuntime {
-    /// Takes the public port and answers 503 on it.
-    pub(crate) async fn start(options: RuntimeOptions) -> Result<Arc<Self>, StartError> {
-        let engine = Engine::new(Statistics::new());
-        if let Some(file) = &options.revocations {
+/// A document that the engine's check accepts.
+pub(super) struct Read {
+    config: Arc<ServiceConfig>,
+    digest: [u8; 32],
+}
+
+impl Embedded {
+    /// `revocations` is the file that keeps which tokens are revoked.
+    pub(super) fn new(engine: Engine, revocations: Option<&Path>) -> Self {
+        if let Some(file) = revocations {
             engine.keep_revocations(file);
         }
-        Ok(Arc::new(Self {
-            port: PublicPort::open(&options, engine.clone())?,
+        Self {
             engine,
             revoker: EngineRevoker::default(),
             digest: Mutex::new(None),
-        }))
-    }
-}
-
-#[async_trait]
-impl Runtime for EmbeddedRuntime {
-    fn kind(&self) -> RuntimeKind {
-        RuntimeKind::Embedded
+        }
     }
 
-    fn local_addr(&self) -> SocketAddr {
-        self.port.address()
+    /// The engine's check.
+    pub(super) fn read(document: &[u8]) -> Result<Read, ApplyError> {
+        match parse(document, Strictness::Strict) {
+            Ok((config, _warnings)) => Ok(Read {
+                config: Arc::new(config),
+                digest: Sha256::digest(document).into(),
+            }),
+            Err(report) => {
+                let errors: Vec<String> = report.errors().map(ToString::to_string).collect();
+                let text = errors.join("\n");
+                Err(Refusal { text }.into())
+            }
+        }
     }
 
-    async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
-        read(document)?;
-        self.port.check(document)
+    /// Builds routes and layers in an engine that serves nobody.
+    pub(super) fn rehearse(document: &[u8]) -> Result<(), ApplyError> {
+        aside(|| {
+            let config = Self::read(document)?.config;
+            let trial = Engine::beside(Statistics::new());
+            trial.apply(config).map_err(refusal)
+        })
     }
 
-    async fn apply(&self, document: &[u8]) -> Result<Applied, ApplyError> {
-        let config = read(document)?;
-        let ready = self.port.prepare(document).await?;
-        let taking = || self.port.take(ready);
-        self.engine
-            .apply_with(Arc::new(config), taking)
-            .map_err(|error| Refusal {
-                text: error.to_string(),
-            })?;
+    /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.
+    pub(super) fn apply(&self, read: Read, ready: impl FnOnce()) -> Result<Applied, ApplyError> {
+        let applied = self.engine.apply_with(read.config, ready);
+        applied.map_err(refusal)?;
         self.revoker.follow(&self.engine);
-        let rendered_digest = Sha256::digest(document).into();
-        *self.digest.lock().unwrap_or_else(PoisonError::into_inner) = Some(rendered_digest);
+        let rendered_digest = read.digest;
+        *self.digest() = Some(rendered_digest);
         Ok(Applied { rendered_digest })
     }
 
-    async fn restart(&self) -> Result<Applied, ApplyError> {
-        let config = self.engine.config().ok_or(ApplyError::NoConfiguration)?;
-        self.port.renew().await?;
-        self.engine.apply(config).map_err(|error| Refusal {
-            text: error.to_string(),
-        })?;
-        let rendered_digest = self.rendered_digest().unwrap_or_default();
-        Ok(Applied { rendered_digest })
+    pub(super) fn restart(&self) -> Result<Applied, ApplyError> {
+        let serving = self.engine.config().zip(self.rendered_digest());
+        let (config, digest) = serving.ok_or(ApplyError::NoConfiguration)?;
+        self.apply(Read { config, digest }, || ())
     }
 
-    async fn renew_certificates(&self) -> Result<(), ApplyError> {
-        self.port.renew().await
+    /// Gives its configuration up, with the ports that it names. Requests that run end under it.
+    pub(super) fn give_way(&self) {
+        if let Err(error) = Self::read(NOTHING).and_then(|nothing| self.apply(nothing, || ())) {
+            tracing::error!(target: "gateway", %error, "the embedded gateway keeps its ports");
+        }
+        *self.digest() = None;
     }
 
-    fn set_draining(&self, draining: bool) {
-        self.engine.set_draining(draining);
+    pub(super) fn rendered_digest(&self) -> Option<[u8; 32]> {
+        *self.digest()
     }
 
-    fn is_draining(&self) -> bool {
-        self.engine.is_draining()
-    }
-
-    /// It runs from memory.
-    fn rendered_file(&self) -> Option<(PathBuf, [u8; 32])> {
-        None
-    }
-
-    fn rendered_digest(&self) -> Option<[u8; 32]> {
-        *self.digest.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn is_ready(&self) -> bool {
-        self.port.is_open() && self.engine.is_ready()
-    }
-
-    async fn take_statistics(&self) -> StatisticsSnapshot {
-        self.engine.statistics().take_interval()
-    }
-
-    async fn shutdown(&self, grace: Duration) {
-        self.port.close(grace).await;
+    /// After the public port has closed.
+    pub(super) async fn stop(&self) {
         self.engine.close().await;
         self.revoker.close();
     }
+
+    fn digest(&self) -> MutexGuard<'_, Option<[u8; 32]>> {
+        self.digest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-fn read(document: &[u8]) -> Result<ServiceConfig, ApplyError> {
-    match parse(document, Strictness::Strict) {
-        Ok((config, _warnings)) => Ok(config),
-        Err(report) => {
-            let errors: Vec<String> = report.errors().map(ToString::to_string).collect();
-            Err(Refusal {
-                text: errors.join("\n"),
-            }
-            .into())
-        }
-    }
+fn refusal(error: krakend_gateway::ApplyError) -> ApplyError {
+    let text = error.to_string();
+    Refusal { text }.into()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The gateway on a node: two runtimes behind one trait, one public port.
+//! The gateway on a node: two engines behind one public port, of which one serves.
 //!
 //! * [`krakend`]: a real KrakenD process behind the node's front door. A new
 //!   configuration is a second process; requests switch over, the first drains.
@@ -8,14 +8,17 @@
 
 mod contract;
 mod embedded;
+mod host;
 mod krakend;
+mod needs;
 mod options;
 pub(crate) mod process;
 mod public;
+mod switch;
 
 use std::sync::Arc;
 
-pub use contract::{Applied, ApplyError, Refusal, Runtime, RuntimeKind};
+pub use contract::{Applied, ApplyError, EngineKind, Refusal, Runtime, RuntimeKind};
 pub use krakend::Compared;
 pub use options::{Moves, RuntimeChoice, RuntimeOptions, StartError};
 
@@ -28,12 +31,10 @@ pub async fn start(options: RuntimeOptions) -> Result<Arc<dyn Runtime>, StartErr
     let binary = match &options.kind {
         RuntimeChoice::Embedded => None,
         RuntimeChoice::Krakend(path) => Some(krakend::Binary::open(path).await?),
+        RuntimeChoice::Auto if options.chosen == Some(EngineKind::Embedded) => None,
         RuntimeChoice::Auto => krakend::Binary::find(options.krakend_path.as_deref()).await,
     };
-    let runtime: Arc<dyn Runtime> = match binary {
-        Some(binary) => krakend::KrakendRuntime::start(options, binary).await?,
-        None => embedded::EmbeddedRuntime::start(options).await?,
-    };
+    let runtime: Arc<dyn Runtime> = Arc::new(host::Host::start(options, binary)?);
     let gateway = match runtime.kind() {
         RuntimeKind::Krakend { version } => format!("KrakenD {version}"),
         RuntimeKind::Embedded => "the embedded gateway".into(),

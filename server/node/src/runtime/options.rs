@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use super::EngineKind;
+
 /// Which gateway to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RuntimeChoice {
-    /// A real KrakenD where there is one, else the embedded engine.
+    /// A real KrakenD where there is one, else the embedded engine. Only this one may change its engine.
     Auto,
     /// The real KrakenD at this path; its absence is an error.
     Krakend(PathBuf),
@@ -44,6 +46,8 @@ impl Moves {
 pub struct RuntimeOptions {
     /// Which gateway to run.
     pub kind: RuntimeChoice,
+    /// The engine that `Auto` starts with, where it can.
+    pub chosen: Option<EngineKind>,
     /// Where `Auto` looks before the `PATH`.
     pub krakend_path: Option<PathBuf>,
     /// The public address; port 0 lets the system choose.
@@ -71,6 +75,7 @@ impl RuntimeOptions {
     pub fn new(kind: RuntimeChoice, listen: SocketAddr, work_dir: PathBuf) -> Self {
         Self {
             kind,
+            chosen: None,
             krakend_path: None,
             listen,
             moves: Moves::Nothing,

@@ -82,6 +82,23 @@ impl<H: Handler> PublicPort<H> {
         load(document).map(|_port| ())
     }
 
+    /// Takes the address that `document` names, where that is another one, and serves nobody there.
+    pub(super) fn try_address(&self, document: &[u8]) -> Result<Option<TcpListener>, Refusal> {
+        let now = self.address();
+        let mut wanted = self.moves.address(now, address_of(Some(document)));
+        if wanted == now {
+            return Ok(None);
+        }
+        let overlaps = wanted.ip().is_unspecified() || now.ip().is_unspecified();
+        if overlaps && wanted.port() == now.port() {
+            // A listener there would get clients of the one that serves. So only the IP is tried.
+            wanted.set_port(0);
+        }
+        listen(wanted).map(Some).map_err(|error| Refusal {
+            text: error.to_string(),
+        })
+    }
+
     /// Reads the certificates that `document` names, and takes its address where that is another one.
     pub(super) async fn prepare(&self, document: &[u8]) -> Result<Ready, ApplyError> {
         let alone = self.changing.clone().lock_owned().await;

@@ -1,14 +1,14 @@
-//! What this node's gateway says of a document that may be published.
+//! What this node's gateway says of a document that may be published, or of a version that is to be ordered.
 
 use std::sync::Arc;
 
 use krakend_proto::digest_from;
 use krakend_proto::node::node_service_client::NodeServiceClient;
-use krakend_proto::node::{Answer, CheckDocument};
-use tokio::sync::Semaphore;
+use krakend_proto::node::{Answer, CheckDocument, Prepare};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::Channel;
 
-use crate::applier::download;
+use crate::applier::{Applier, download};
 use crate::orders::Wanted;
 use crate::runtime::{ApplyError, Runtime};
 
@@ -22,15 +22,39 @@ pub async fn answer(
     manager: NodeServiceClient<Channel>,
     runtime: Arc<dyn Runtime>,
 ) -> Answer {
+    told(id, check(asked, manager, runtime).await)
+}
+
+/// Fetches and tries a version; nothing that serves is touched.
+pub async fn prepare(
+    id: u64,
+    asked: &Prepare,
+    manager: NodeServiceClient<Channel>,
+    applier: &Applier,
+) -> Answer {
+    let preparing = async {
+        let _place = place()?;
+        let order = asked.order.as_ref().ok_or("no order is named")?;
+        applier.prepare(order, manager).await
+    };
+    told(id, preparing.await)
+}
+
+fn told(id: u64, outcome: Result<Option<String>, String>) -> Answer {
     let mut answer = Answer {
         id,
         ..Answer::default()
     };
-    match check(asked, manager, runtime).await {
+    match outcome {
         Ok(refusal) => answer.refusal = refusal.unwrap_or_default(),
         Err(problem) => answer.problem = problem,
     }
     answer
+}
+
+fn place() -> Result<SemaphorePermit<'static>, String> {
+    let busy = |_| "the node is busy checking other documents".into();
+    PLACES.try_acquire().map_err(busy)
 }
 
 async fn check(
@@ -38,9 +62,7 @@ async fn check(
     manager: NodeServiceClient<Channel>,
     runtime: Arc<dyn Runtime>,
 ) -> Result<Option<String>, String> {
-    let Ok(_place) = PLACES.try_acquire() else {
-        return Err("the node is busy checking other documents".into());
-    };
+    let _place = place()?;
     let digest = |field, bytes: &[u8]| digest_from(field, bytes).map_err(|it| it.to_string());
     let wanted = Wanted {
         number: 0,

@@ -64,7 +64,8 @@ impl Exchange<'_> {
         let mut answers = follower.applier.answers();
         let mut again = follower.again.clone();
         again.mark_unchanged();
-        let gateway = follower.runtime.local_addr();
+        let gateway = || (follower.runtime.local_addr(), follower.runtime.kind());
+        let greeted_with = gateway();
         state.send(Out::Hello(self.hello()))?;
         let mut incoming = self.open(ReceiverStream::new(outgoing)).await?;
         let mut beat = tokio::time::interval(HEARTBEAT);
@@ -91,7 +92,8 @@ impl Exchange<'_> {
                 Ok(()) = file.changed() => {}
                 Ok(()) = answers.changed() => {
                     let answer = answers.borrow_and_update().clone();
-                    if let Some(answer) = answer {
+                    // A changed engine is told first: the next greeting has it, with what serves.
+                    if let Some(answer) = answer.filter(|_| gateway().1 == greeted_with.1) {
                         state.send(Out::Acknowledgement(answer))?;
                     }
                 }
@@ -105,7 +107,7 @@ impl Exchange<'_> {
             if state.kept && self.is_leaving() {
                 return Err(End::unseated());
             }
-            if follower.runtime.local_addr() != gateway {
+            if gateway() != greeted_with {
                 return Err(End::Anew);
             }
             if state.term.is_some() {
@@ -164,6 +166,8 @@ impl Exchange<'_> {
             run_id: RUN.as_bytes().to_vec().into(),
             said_goodbye: follower.said_goodbye.load(Ordering::Relaxed),
             checks_documents: true,
+            labels: follower.settings.labels.clone().into_iter().collect(),
+            prepares: true,
         }
     }
 
@@ -216,6 +220,7 @@ impl Exchange<'_> {
     /// Answered when it is done; meanwhile the session goes on.
     fn answer(&self, question: wire::Question, state: &State) {
         let (desk, out) = (self.follower.desk.clone(), state.out.clone());
+        let applier = self.follower.applier.clone();
         let (runtime, manager) = (
             self.follower.runtime.clone(),
             self.connection.client.clone(),
@@ -224,6 +229,9 @@ impl Exchange<'_> {
             let answer = match &question.question {
                 Some(Asked::CheckDocument(asked)) => {
                     check::answer(question.id, asked, manager, runtime).await
+                }
+                Some(Asked::Prepare(asked)) => {
+                    check::prepare(question.id, asked, manager, &applier).await
                 }
                 _ => desk.answer(question).await,
             };

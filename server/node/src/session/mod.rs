@@ -31,7 +31,7 @@ pub enum End {
     Granted,
     /// Too little of the lease is left: another registration renews it.
     Unrenewed,
-    /// What this node said of itself has changed: its gateway's address, or the certificate that it shows.
+    /// What this node said of itself has changed: its gateway's address or engine, or the certificate that it shows.
     Anew,
     /// The lease has ended: this node must not take part any more.
     Ended,

@@ -7,7 +7,7 @@ use krakend_settings::{
 };
 use zeroize::Zeroizing;
 
-use super::{GatewayChoice, Partial, Settings};
+use super::{GatewayChoice, Partial, Settings, labels};
 use crate::log::LogFormat;
 
 const SOURCES: Sources = Sources {
@@ -52,6 +52,7 @@ impl Partial {
             data_dir: self.data_dir.or(other.data_dir),
             join_token_file: self.join_token_file.or(other.join_token_file),
             name: self.name.or(other.name),
+            labels: self.labels.or(other.labels),
             gossip_listen: self.gossip_listen.or(other.gossip_listen),
             gossip_advertise: self.gossip_advertise.or(other.gossip_advertise),
             gateway: self.gateway.or(other.gateway),
@@ -100,6 +101,7 @@ impl Partial {
             name: (self.name)
                 .filter(|it| !it.trim().is_empty())
                 .unwrap_or_else(host),
+            labels: labels::read(&self.labels.unwrap_or_default(), found),
             gossip_listen: (self.gossip_listen)
                 .unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, GOSSIP_PORT))),
             gossip_advertise,

@@ -1,9 +1,11 @@
 //! Settings: flag, then environment (`KRAKEND_NODE_<KEY>`), then file. Read in this one place.
 
+mod labels;
 mod load;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +23,7 @@ pub use krakend_settings::{SettingsError, WrongSettings};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GatewayChoice {
-    /// A real KrakenD where there is one, else the embedded engine
+    /// The engine that the fleet was changed to; otherwise a real KrakenD where there is one, else the embedded engine
     Auto,
     /// A real KrakenD
     Krakend,
@@ -60,6 +62,10 @@ pub struct Partial {
     /// Name to show on the dashboard [default: the host's name]
     #[arg(long)]
     pub name: Option<String>,
+    /// Labels by which rollouts choose their canaries and people find nodes, such as zone=ams,rack=r12 [default: none]
+    #[arg(long, value_name = "KEY=VALUE")]
+    #[serde(deserialize_with = "labels::written")]
+    pub labels: Option<Vec<String>>,
     /// Address of gossip over UDP [default: 0.0.0.0:7000]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
@@ -117,6 +123,7 @@ pub struct Settings {
     /// From the environment; wins over the file.
     pub join_token: Option<Zeroizing<String>>,
     pub name: String,
+    pub labels: BTreeMap<String, String>,
     pub gossip_listen: SocketAddr,
     pub gossip_advertise: Option<String>,
     pub gateway: GatewayChoice,

@@ -138,3 +138,56 @@ fn values_that_cannot_hold_say_what_to_write() {
         assert!(found.is_some_and(|it| it.contains(says)), "{key}: {text}");
     }
 }
+
+#[test]
+fn labels_are_taken_as_a_map_a_list_or_a_text_and_numbers_stay_as_written() {
+    let labels = |flags, env: &[(&str, &str)], file| {
+        let settings = load(flags, env, file).unwrap_or_else(|error| panic!("{error}"));
+        let labels = settings.labels.iter().map(|(k, v)| format!("{k}={v}"));
+        labels.collect::<Vec<_>>()
+    };
+    let expected = ["a.b/os=1.10", "new=true", "zone=ams 1"];
+    for file in [
+        "labels:\n  zone: ' ams 1 '\n  new: true\n  a.b/os: 1.10",
+        "labels: {zone: ams 1, new: true, a.b/os: 1.10}",
+        "labels: [zone=ams 1, 'new=true, a.b/os=1.10']",
+        "labels: zone = ams 1 , new=true,a.b/os=1.10,",
+    ] {
+        assert_eq!(labels(Partial::default(), &[], file), expected, "{file}");
+    }
+    assert!(labels(Partial::default(), &[], "labels:").is_empty());
+    let (env, file) = ([("KRAKEND_NODE_LABELS", "a=env, b=2")], "labels: {c: file}");
+    assert_eq!(labels(Partial::default(), &env, file), ["a=env", "b=2"]);
+    let flags = Partial {
+        labels: Some(vec!["a=flag".into()]),
+        ..Partial::default()
+    };
+    assert_eq!(labels(flags, &env, file), ["a=flag"]);
+}
+
+#[test]
+fn a_label_beyond_the_bounds_is_refused_by_its_name() {
+    let many = |count| (1..=count).map(|n| format!("k{n}=v,")).collect::<String>();
+    let most = format!("labels: {}{1}={1}", many(31), "x".repeat(63));
+    assert!(load(Partial::default(), &[], &most).is_ok());
+    let long = "x".repeat(64);
+    for (written, names, says) in [
+        ("zone", "zone", "key=value"),
+        ("zone=", "zone=", "1 to 63 printable"),
+        ("zone=a=b", "zone=a=b", "no comma"),
+        ("=ams", "=ams", "a key has"),
+        ("my zone=ams", "my zone", "a key has"),
+        ("zone=a,zone=b", "zone=b", "keep one"),
+        ("{zone: 'a,rack=1'}", "`zone`", "no comma"),
+        ("{zone: \"a\\tb\"}", "`zone`", "printable"),
+        ("{zone: }", "`zone`", "1 to 63 printable"),
+        ("{zone: [a]}", "zone", "expected a string"),
+        (format!("{long}=a").as_str(), long.as_str(), "a key has"),
+        (format!("a={long}").as_str(), long.as_str(), "a value has"),
+        (many(33).as_str(), "k33", "at most 32"),
+    ] {
+        let text = refusal(&[], &format!("labels: {written}"));
+        let tells = ["labels", names, says].iter().all(|it| text.contains(it));
+        assert!(tells, "{written}: {text}");
+    }
+}

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::boundary::{interval, next_boundary};
 use super::{Spool, Totals, convert};
+use crate::applier::{Applier, Calm};
 use crate::clock;
 use crate::runtime::Runtime;
 use crate::runtime::process::read_use;
@@ -14,6 +15,7 @@ use crate::runtime::process::read_use;
 /// Turns the gateway's counters into samples. Empty ones too: they prove that nothing happened.
 pub struct Sampler {
     runtime: Arc<dyn Runtime>,
+    applier: Arc<Applier>,
     spool: Arc<Spool>,
     wanted: Box<dyn Fn() -> bool + Send + Sync>,
     totals: Arc<Totals>,
@@ -27,6 +29,8 @@ struct State {
     seq: u64,
     start_ms: Millis,
     used: Used,
+    /// Before the counters were last read. At first `None`: they have requests from before a version served.
+    calm: Option<Calm>,
 }
 
 /// Sums since the start of the processes.
@@ -41,6 +45,7 @@ impl Sampler {
     /// `wanted` is asked for each sample: without managers, or with none of ours, samples only count here.
     pub fn new(
         runtime: Arc<dyn Runtime>,
+        applier: Arc<Applier>,
         spool: Arc<Spool>,
         period: Duration,
         totals: Arc<Totals>,
@@ -51,9 +56,11 @@ impl Sampler {
             seq: 0,
             start_ms: clock::wall_ms(),
             used: used(runtime.as_ref()),
+            calm: None,
         };
         Self {
             runtime,
+            applier,
             spool,
             wanted: Box::new(wanted),
             totals,
@@ -83,7 +90,10 @@ impl Sampler {
     /// Takes what was counted since the last sample. After the gateway's end: the final one.
     pub async fn sample(&self) {
         let mut state = self.state.lock().await;
+        let began = std::mem::replace(&mut state.calm, self.applier.calm());
         let counted = self.runtime.take_statistics().await;
+        let throughout = began.filter(|_| began == self.applier.calm());
+        let generation = throughout.map_or(0, |calm| calm.generation);
         self.totals.add(&counted);
         let read_ms = clock::wall_ms();
         let now = used(self.runtime.as_ref());
@@ -107,7 +117,7 @@ impl Sampler {
         if !(self.wanted)() {
             return;
         }
-        if let Err(error) = self.spool.put(state.stream, &sample) {
+        if let Err(error) = self.spool.put(state.stream, &sample, generation) {
             tracing::error!("statistics sample {} is lost: {error}", sample.seq);
         }
     }

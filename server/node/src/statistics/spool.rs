@@ -94,12 +94,12 @@ impl Spool {
         self.waiting.subscribe()
     }
 
-    /// Keeps a sample. Returns after it is on disk.
-    pub fn put(&self, stream: Uuid, sample: &Sample) -> Result<(), SpoolError> {
+    /// Keeps a sample, with the generation that served throughout it or 0. Returns after it is on disk.
+    pub fn put(&self, stream: Uuid, sample: &Sample, generation: u64) -> Result<(), SpoolError> {
         let of_stream = self.directory.join(stream.to_string());
         let write = || {
             disk::make_directory(&of_stream)?;
-            file::write(&of_stream, sample)
+            file::write(&of_stream, sample, generation)
         };
         // Nobody waits for this. So an acknowledgement may remove the empty directory in between, once.
         let bytes = write().or_else(|_| write())?;

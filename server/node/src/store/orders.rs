@@ -6,6 +6,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Store, StoreError};
 use crate::disk;
+use crate::runtime::EngineKind;
 
 /// The highest order ever taken from a manager: `seen.json`. Older ones are not obeyed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,6 +33,9 @@ pub struct LastGood {
     pub body_sha256: Digest,
     /// Of the file as the gateway got it.
     pub rendered: Digest,
+    /// The engine that an order has named last and that the node followed. It starts with it where its settings allow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub engine: Option<EngineKind>,
 }
 
 /// The newest word on whether this node shall take traffic: `drain.json`.

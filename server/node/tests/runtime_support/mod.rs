@@ -177,10 +177,14 @@ impl Running {
 
     /// One whose address the configurations may change.
     pub async fn start_as(kind: RuntimeChoice, moves: Moves) -> Self {
+        Self::start_with(kind, |options| options.moves = moves).await
+    }
+
+    pub async fn start_with(kind: RuntimeChoice, set: impl FnOnce(&mut RuntimeOptions)) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let work_dir = directory.path().join("gateway");
         let mut options = RuntimeOptions::new(kind, ([127, 0, 0, 1], 0).into(), work_dir);
-        options.moves = moves;
+        set(&mut options);
         let runtime = runtime::start(options).await.expect("the runtime starts");
         Self { runtime, directory }
     }

@@ -30,6 +30,13 @@ const LOGGERS: [&str; 6] = [
     "telemetry/logstash",
     "github_com/devopsfaith/krakend-logstash",
 ];
+/// Backends that take messages from their queue as soon as KrakenD starts.
+const CONSUMERS: [&str; 4] = [
+    "backend/amqp/consumer",
+    "github.com/devopsfaith/krakend-amqp/consume",
+    "backend/pubsub/subscriber",
+    "github.com/devopsfaith/krakend-pubsub/subscriber",
+];
 pub(super) const ROUTER: [&str; 2] = ["router", "github_com/luraproject/lura/router/gin"];
 
 /// Stands for a backend's host where KrakenD's counters do not tell which.
@@ -72,6 +79,13 @@ impl Document {
         root.shift_remove("async_agent");
         if let Some(extra) = root.get_mut("extra_config").and_then(Value::as_object_mut) {
             extra.retain(|name, _| !LOGGERS.contains(&name.as_str()));
+        }
+        let endpoints = root.get_mut("endpoints").and_then(Value::as_array_mut);
+        let endpoints = endpoints.into_iter().flatten();
+        let backends = endpoints.filter_map(|it| it.get_mut("backend")?.as_array_mut());
+        let backends = backends.flatten();
+        for extra in backends.filter_map(|it| it.get_mut("extra_config")?.as_object_mut()) {
+            extra.retain(|name, _| !CONSUMERS.contains(&name.as_str()));
         }
         Self { root }
     }
@@ -174,6 +188,16 @@ impl Document {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_trial_takes_no_messages_from_the_gateway_that_serves() {
+        let source = br#"{"async_agent":[{"name":"a"}],"endpoints":[{"endpoint":"/e","backend":[
+            {"extra_config":{"backend/amqp/consumer":{"name":"q"},"qos/http-cache":{}}}]}]}"#;
+        let trial = Document::parse(source).expect("an object").for_trial();
+        let trial = serde_json::to_string(trial.root()).expect("JSON");
+        assert!(!trial.contains("async_agent") && !trial.contains("amqp"));
+        assert!(trial.contains("qos/http-cache"), "{trial}");
+    }
 
     #[test]
     fn backend_names_lead_back_to_pattern_and_host_as_written_without_their_secrets() {

@@ -67,11 +67,8 @@ impl Launcher {
         self.run(Some(source), document, LastLines::default).await
     }
 
-    /// Starts a KrakenD that serves nobody, to hear about its plugins.
-    pub(crate) async fn try_plugins(&self, document: &Document) -> Result<(), ApplyError> {
-        if !plugins::are_named(document) {
-            return Ok(());
-        }
+    /// Starts a KrakenD that serves nobody, to see that it does start and to hear about its plugins.
+    pub(crate) async fn try_out(&self, document: &Document) -> Result<(), ApplyError> {
         let document = document.for_trial();
         let live = self.run(None, &document, LastLines::of_trial).await?;
         live.process.kill().await;

@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
+use tokio::net::TcpListener;
 
 /// The default of `telemetry/metrics`.
 const METRICS_ADDRESS: &str = ":8090";
@@ -42,6 +43,15 @@ impl Listener {
 
     pub(crate) fn is_revoker(&self) -> bool {
         self.namespace == REVOKER[0]
+    }
+
+    /// As Go does: no host means every address, of both families where there are two.
+    pub(crate) async fn bind(&self) -> std::io::Result<TcpListener> {
+        let host = match self.host.as_str() {
+            "" => krakend_gossip::every_address().to_string(),
+            host => host.to_owned(),
+        };
+        TcpListener::bind((host, self.port)).await
     }
 }
 

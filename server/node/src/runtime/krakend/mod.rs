@@ -23,14 +23,12 @@ mod render;
 mod shared;
 mod supervise;
 
-use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use krakend_gateway::{Engine, Statistics, StatisticsSnapshot, Strictness, parse};
+use krakend_gateway::{Engine, Statistics, Strictness, parse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -39,13 +37,15 @@ use collect::Counters;
 pub use compare::Compared;
 use compare::Comparison;
 use document::Document;
-use door::FrontDoor;
+pub(crate) use door::{DoorBody, FrontDoor};
 use launch::Launcher;
+pub(crate) use leftover::clear as clear_leftovers;
+pub(crate) use listeners::Listener;
 pub(crate) use relay::EngineRevoker;
 use supervise::Supervisor;
 
-use super::public::PublicPort;
-use super::{Applied, ApplyError, Runtime, RuntimeKind, RuntimeOptions, StartError};
+use super::{Applied, ApplyError, RuntimeKind, RuntimeOptions, StartError};
+use crate::disk::aside;
 
 /// How often KrakenD's counters are read where they are few: a gateway that is killed takes at
 /// most so much of them along.
@@ -56,18 +56,27 @@ const COMPARED_AT_ONCE: usize = 64;
 const COLLECT_WITHIN: Duration = Duration::from_millis(250);
 
 /// See the module.
-pub(crate) struct KrakendRuntime {
+pub(crate) struct Krakend {
     supervisor: Arc<Supervisor>,
-    port: PublicPort<FrontDoor>,
     abandon: CancellationToken,
 }
 
-impl KrakendRuntime {
-    /// Takes the public port and answers 503 on it.
-    pub(crate) async fn start(
-        options: RuntimeOptions,
+impl Krakend {
+    /// Ready to serve behind `door`; no process runs yet.
+    pub(crate) fn start(
+        options: &RuntimeOptions,
         binary: Binary,
-    ) -> Result<Arc<Self>, StartError> {
+        door: &FrontDoor,
+    ) -> Result<Self, StartError> {
+        let dir_error = |source| StartError::WorkDir {
+            path: options.work_dir.clone(),
+            source,
+        };
+        aside(|| {
+            make_private_dir(&options.work_dir)?;
+            leftover::clear(&options.work_dir)
+        })
+        .map_err(dir_error)?;
         let abandon = CancellationToken::new();
         let launcher = Launcher::new(
             binary,
@@ -76,75 +85,87 @@ impl KrakendRuntime {
             abandon.clone(),
         );
         let supervisor = Supervisor::new(
+            Arc::clone(&door.0),
             launcher,
             options.drain_timeout,
             options.krakend_stop_timeout,
         );
-        let door = FrontDoor(Arc::clone(&supervisor.shared));
-        // Before anything of a node that has the port is touched.
-        let port = PublicPort::open(&options, door)?;
-        let dir_error = |source| StartError::WorkDir {
-            path: options.work_dir.clone(),
-            source,
-        };
-        make_private_dir(&options.work_dir).map_err(dir_error)?;
-        leftover::clear(&options.work_dir).map_err(dir_error)?;
         tokio::spawn(collect_regularly(Arc::clone(&supervisor), abandon.clone()));
-        Ok(Arc::new(Self {
+        Ok(Self {
             supervisor,
-            port,
             abandon,
-        }))
+        })
     }
-}
 
-#[async_trait]
-impl Runtime for KrakendRuntime {
-    fn kind(&self) -> RuntimeKind {
+    pub(crate) fn kind(&self) -> RuntimeKind {
         RuntimeKind::Krakend {
             version: self.supervisor.launcher.binary.version.clone(),
         }
     }
 
-    fn local_addr(&self) -> SocketAddr {
-        self.port.address()
+    pub(crate) fn program(&self) -> &Path {
+        &self.supervisor.launcher.binary.path
     }
 
-    async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
+    /// KrakenD's own check, and whether the plugins load.
+    pub(crate) async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
         let parsed = self.supervisor.check(document).await?;
-        self.port.check(document)?;
-        self.supervisor.launcher.try_plugins(&parsed).await
+        match plugins::are_named(&parsed) {
+            true => self.supervisor.launcher.try_out(&parsed).await,
+            false => Ok(()),
+        }
     }
 
-    async fn apply(&self, document: &[u8]) -> Result<Applied, ApplyError> {
-        let ready = self.port.prepare(document).await?;
-        let taking = || self.port.take(ready);
-        self.supervisor.apply(document, taking).await
+    /// The check, and a start: some configurations pass the one and end the other.
+    pub(crate) async fn rehearse(&self, document: &[u8]) -> Result<(), ApplyError> {
+        let parsed = self.supervisor.check(document).await?;
+        self.supervisor.launcher.try_out(&parsed).await
     }
 
-    async fn restart(&self) -> Result<Applied, ApplyError> {
-        self.port.renew().await?;
+    /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.
+    pub(crate) async fn apply(
+        &self,
+        document: &[u8],
+        ready: impl FnOnce() + Send,
+    ) -> Result<Applied, ApplyError> {
+        self.supervisor.apply(document, ready).await
+    }
+
+    pub(crate) async fn restart(&self) -> Result<Applied, ApplyError> {
         self.supervisor.renew().await
     }
 
-    async fn renew_certificates(&self) -> Result<(), ApplyError> {
-        self.port.renew().await
+    /// Comes back when the ports of the configuration's other listeners are free.
+    pub(crate) async fn close_listeners(&self) {
+        self.supervisor.relays.close().await;
     }
 
-    fn set_draining(&self, draining: bool) {
-        self.supervisor.shared.set_draining(draining);
+    pub(crate) async fn open_listeners(&self) {
+        if let Some(live) = self.supervisor.shared.current() {
+            self.supervisor.relays.follow(&live).await;
+        }
     }
 
-    fn is_draining(&self) -> bool {
-        self.supervisor.shared.is_draining()
+    /// Comes back when the configuration's other listeners are open, or have had their time.
+    pub(crate) async fn listens(&self) {
+        self.supervisor.relays.listen().await;
     }
 
-    fn rendered_file(&self) -> Option<(PathBuf, [u8; 32])> {
+    /// Gives its configuration up. The process ends after its requests.
+    pub(crate) async fn give_way(&self) {
+        self.supervisor.give_way().await;
+    }
+
+    pub(crate) fn rendered_file(&self) -> Option<(PathBuf, [u8; 32])> {
         let live = self.supervisor.shared.current()?;
         Some((live.file.clone(), live.digest))
     }
 
-    fn source_of(&self, found: Vec<u8>, source: Option<&[u8]>) -> Result<Vec<u8>, String> {
+    pub(crate) fn source_of(
+        &self,
+        found: Vec<u8>,
+        source: Option<&[u8]>,
+    ) -> Result<Vec<u8>, String> {
         let live = self.supervisor.shared.current();
         let (Some(live), Some(source)) = (live, source) else {
             return Ok(found);
@@ -155,26 +176,21 @@ impl Runtime for KrakendRuntime {
         render::unrender(&found, &rendered, source)
     }
 
-    fn rendered_digest(&self) -> Option<[u8; 32]> {
+    pub(crate) fn rendered_digest(&self) -> Option<[u8; 32]> {
         self.supervisor.shared.current().map(|live| live.digest)
     }
 
-    fn is_ready(&self) -> bool {
-        let shared = &self.supervisor.shared;
-        !shared.is_closing() && shared.current().is_some()
-    }
-
-    async fn take_statistics(&self) -> StatisticsSnapshot {
+    /// Adds what KrakenD has counted to the statistics.
+    pub(crate) async fn collect(&self) {
         let shared = &self.supervisor.shared;
         if let Some(live) = shared.current() {
             // A gateway that answers late holds up no sample: what it counted comes with the next one.
             let collecting = live.collect(&shared.statistics);
             let _ = tokio::time::timeout(COLLECT_WITHIN, collecting).await;
         }
-        shared.statistics.take_interval()
     }
 
-    async fn compare(
+    pub(crate) fn compare(
         &self,
         document: &[u8],
         share: u8,
@@ -190,24 +206,28 @@ impl Runtime for KrakendRuntime {
         Ok(receiver)
     }
 
-    fn process_id(&self) -> Option<u32> {
+    pub(crate) fn process_id(&self) -> Option<u32> {
         let live = self.supervisor.shared.current()?;
         Some(live.process.pid)
     }
 
-    fn restarts(&self) -> u32 {
+    pub(crate) fn restarts(&self) -> u32 {
         self.supervisor.restarts()
     }
 
-    async fn shutdown(&self, grace: Duration) {
-        self.supervisor.shared.close();
-        self.port.close(grace).await;
+    /// After the public port has closed.
+    pub(crate) async fn stop(&self) {
         self.supervisor.stop().await;
         self.abandon.cancel();
     }
 }
 
-impl Drop for KrakendRuntime {
+/// What a configuration opens beside the gateway's own port, on either engine.
+pub(crate) fn listeners_of(document: &[u8]) -> Vec<Listener> {
+    Document::parse(document).map_or_else(|_| Vec::new(), |it| it.listeners())
+}
+
+impl Drop for Krakend {
     fn drop(&mut self) {
         self.abandon.cancel();
     }

@@ -24,17 +24,22 @@ pub(crate) struct Rendered {
 }
 
 impl Document {
-    /// How many spare ports [`Document::render`] takes.
-    pub(crate) fn ports(&self) -> usize {
-        let mut listeners = 0;
+    /// What it opens beside the gateway's own port.
+    pub(crate) fn listeners(&self) -> Vec<Listener> {
+        let mut listeners = Vec::new();
         let extra = self.root().get("extra_config").and_then(Value::as_object);
         if let Some(extra) = extra {
-            listeners::redirect(&mut extra.clone(), |_| {
-                listeners += 1;
+            listeners::redirect(&mut extra.clone(), |listener| {
+                listeners.push(listener);
                 1
             });
         }
-        listeners + 1
+        listeners
+    }
+
+    /// How many spare ports [`Document::render`] takes.
+    pub(crate) fn ports(&self) -> usize {
+        self.listeners().len() + 1
     }
 
     /// KrakenD listens on loopback behind the front door, everything else on the spare `ports`; it shows its counters, and

@@ -13,7 +13,6 @@ pub(crate) struct Shared {
     current: RwLock<Option<Arc<Live>>>,
     pub(crate) statistics: Arc<Statistics>,
     configured: AtomicBool,
-    closing: AtomicBool,
     draining: AtomicBool,
     /// Almost always false: then nobody looks further.
     compares: AtomicBool,
@@ -21,12 +20,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(statistics: Arc<Statistics>) -> Self {
         Self {
             current: RwLock::new(None),
-            statistics: Statistics::new(),
+            statistics,
             configured: AtomicBool::new(false),
-            closing: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             compares: AtomicBool::new(false),
             comparison: Mutex::new(None),
@@ -115,13 +113,5 @@ impl Shared {
 
     pub(crate) fn is_configured(&self) -> bool {
         self.configured.load(Ordering::SeqCst)
-    }
-
-    pub(crate) fn close(&self) {
-        self.closing.store(true, Ordering::SeqCst);
-    }
-
-    pub(crate) fn is_closing(&self) -> bool {
-        self.closing.load(Ordering::SeqCst)
     }
 }

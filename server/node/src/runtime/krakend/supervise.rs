@@ -26,7 +26,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 pub(crate) struct Supervisor {
     pub(crate) shared: Arc<Shared>,
     pub(crate) launcher: Launcher,
-    relays: Relays,
+    pub(crate) relays: Relays,
     drain_timeout: Duration,
     stop_timeout: Duration,
     /// One change at a time: apply, restart or stop.
@@ -46,12 +46,13 @@ struct Wanted {
 
 impl Supervisor {
     pub(crate) fn new(
+        shared: Arc<Shared>,
         launcher: Launcher,
         drain_timeout: Duration,
         stop_timeout: Duration,
     ) -> Arc<Self> {
         Arc::new(Self {
-            shared: Arc::new(Shared::new()),
+            shared,
             relays: Relays::new(launcher.abandon.clone()),
             launcher,
             drain_timeout,
@@ -146,6 +147,26 @@ impl Supervisor {
         drop(handed);
         wanted.retiring = old.map(|old| tokio::spawn(Arc::clone(self).retire(old)));
         Ok(Applied { rendered_digest })
+    }
+
+    /// Serves nothing until the next `apply`, after new requests go elsewhere. The gateway drains and ends.
+    pub(crate) async fn give_way(self: &Arc<Self>) {
+        let mut wanted = self.wanted.lock().await;
+        wanted.source = None;
+        // A gateway that died may have been started again, with its listeners.
+        self.relays.close().await;
+        self.shared.compare(None);
+        let Some(live) = self.shared.current() else {
+            return;
+        };
+        self.shared.remove(&live);
+        let (retiring, earlier) = (Arc::clone(self).retire(live), wanted.retiring.take());
+        wanted.retiring = Some(tokio::spawn(async move {
+            retiring.await;
+            if let Some(earlier) = earlier {
+                wait_for(earlier).await;
+            }
+        }));
     }
 
     /// Ends the serving gateway, after the front door has closed.

@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use krakend_domain::Sample;
-use krakend_proto::{decode_sample, encode_sample};
+use krakend_proto::{decode_sample, encode_served_sample};
 use uuid::Uuid;
 
 use crate::disk::{self, DiskError};
@@ -18,8 +18,8 @@ pub fn name(seq: u64) -> String {
 }
 
 /// The file's bytes.
-pub fn write(directory: &Path, sample: &Sample) -> Result<u64, DiskError> {
-    let body = encode_sample(sample);
+pub fn write(directory: &Path, sample: &Sample, generation: u64) -> Result<u64, DiskError> {
+    let body = encode_served_sample(sample, generation);
     let mut bytes = crc32fast::hash(&body).to_le_bytes().to_vec();
     bytes.extend(body);
     disk::write(&directory.join(name(sample.seq)), &bytes)?;

@@ -25,7 +25,7 @@ fn open(directory: &Path) -> Spool {
 
 fn put(spool: &Spool, stream: u128, seq: u64, start_ms: u64) {
     spool
-        .put(Uuid::from_u128(stream), &sample(seq, start_ms))
+        .put(Uuid::from_u128(stream), &sample(seq, start_ms), 0)
         .expect("kept");
 }
 

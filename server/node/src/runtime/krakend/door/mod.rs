@@ -13,27 +13,29 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Request, Response};
-use krakend_gateway::{Handler, Incoming, Statistics};
+use krakend_gateway::{Incoming, Statistics};
 
 use super::shared::Shared;
-use exchange::DoorBody;
+pub(crate) use exchange::DoorBody;
 
 /// Answers what comes in at the public port.
 #[derive(Clone)]
-pub(crate) struct FrontDoor(pub(crate) Arc<Shared>);
+pub(crate) struct FrontDoor(pub(super) Arc<Shared>);
 
-impl Handler for FrontDoor {
-    type Body = DoorBody;
+impl FrontDoor {
+    pub(crate) fn new(statistics: Arc<Statistics>) -> Self {
+        Self(Arc::new(Shared::new(statistics)))
+    }
 
-    async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<DoorBody> {
+    pub(crate) async fn answer(
+        &self,
+        request: Request<Incoming>,
+        peer: SocketAddr,
+    ) -> Response<DoorBody> {
         forward::handle(&self.0, peer, request).await
     }
 
-    fn statistics(&self) -> &Arc<Statistics> {
-        &self.0.statistics
-    }
-
-    fn is_draining(&self) -> bool {
-        self.0.is_draining()
+    pub(crate) fn set_draining(&self, draining: bool) {
+        self.0.set_draining(draining);
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, RwLockWriteGuard, Semaphore, watch};
+use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::listeners::Listener;
@@ -39,7 +40,10 @@ type Target = (Arc<Live>, u16);
 struct Relay {
     target: watch::Sender<Target>,
     is_revoker: bool,
-    _closes: DropGuard,
+    is_bound: watch::Receiver<bool>,
+    /// It has the port.
+    accepting: JoinHandle<()>,
+    closes: DropGuard,
 }
 
 impl Relays {
@@ -90,35 +94,52 @@ impl Relays {
         }
     }
 
+    /// Comes back when all have their ports, or somebody else evidently keeps one.
+    pub(crate) async fn listen(&self) {
+        let mut open = self.open.lock().await;
+        let binding = async {
+            for relay in open.values_mut() {
+                let _closed = relay.is_bound.wait_for(|it| *it).await.is_err();
+            }
+        };
+        // `bind_later` tells of it, and goes on trying.
+        let _in_time = tokio::time::timeout(RETRY, binding).await;
+    }
+
+    /// Closes all, and comes back when their ports are free.
+    pub(crate) async fn close(&self) {
+        for (_, relay) in self.open.lock().await.drain() {
+            drop(relay.closes);
+            let _ended = relay.accepting.await;
+        }
+    }
+
     async fn begin(&self, listener: &Listener, target: Target) -> Relay {
         let (target, targets) = watch::channel(target);
+        let (binds, is_bound) = watch::channel(false);
         let closing = self.abandon.child_token();
-        let relay = Relay {
-            target,
-            is_revoker: listener.is_revoker(),
-            _closes: closing.clone().drop_guard(),
-        };
-        let first = bind(listener).await;
-        let revocations = listener.is_revoker().then(|| Arc::clone(&self.revocations));
+        let closes = closing.clone().drop_guard();
+        let first = listener.bind().await;
+        let is_revoker = listener.is_revoker();
+        let revocations = is_revoker.then(|| Arc::clone(&self.revocations));
         let listener = listener.clone();
-        tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
+        let serving = closing.clone().run_until_cancelled_owned(async move {
             let bound = match first {
                 Ok(bound) => bound,
                 Err(_) => bind_later(&listener).await,
             };
+            binds.send_replace(true);
             accept(bound, targets, revocations, closing).await;
-        }));
-        relay
+        });
+        let accepting = tokio::spawn(async move { serving.await.unwrap_or_default() });
+        Relay {
+            target,
+            is_revoker,
+            is_bound,
+            accepting,
+            closes,
+        }
     }
-}
-
-/// As Go does: no host means every address, of both families where there are two.
-async fn bind(listener: &Listener) -> std::io::Result<TcpListener> {
-    let host = match listener.host.as_str() {
-        "" => krakend_gossip::every_address().to_string(),
-        host => host.to_owned(),
-    };
-    TcpListener::bind((host, listener.port)).await
 }
 
 /// Whoever has the port may be about to close it: the relay of another version does.
@@ -126,7 +147,7 @@ async fn bind_later(listener: &Listener) -> TcpListener {
     let mut failures = 1;
     loop {
         tokio::time::sleep(if failures < SOON { RETRY / SOON } else { RETRY }).await;
-        match bind(listener).await {
+        match listener.bind().await {
             Ok(bound) => {
                 tracing::info!(target: "gateway", "listening on {listener}");
                 return bound;

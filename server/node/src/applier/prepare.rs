@@ -1,0 +1,90 @@
+//! A version is fetched and tried before its order comes.
+
+use std::sync::{Arc, MutexGuard, PoisonError};
+
+use krakend_domain::Digest;
+use krakend_proto::node::Desired;
+use krakend_proto::node::node_service_client::NodeServiceClient;
+use tonic::transport::Channel;
+
+use super::Applier;
+use super::download::{self, DownloadError};
+use crate::orders::{Order, Wanted};
+use crate::runtime::ApplyError;
+
+/// The document that was prepared last. It waits in memory: on disk only a version that was ordered has a place.
+pub(super) struct Prepared {
+    body_sha256: Digest,
+    document: Arc<Vec<u8>>,
+}
+
+impl Applier {
+    /// Why the order would not come to serve, in the gateway's words; `None` when it would. Nothing that serves is touched.
+    ///
+    /// # Errors
+    /// A passing trouble, in words: ask again.
+    pub async fn prepare(
+        &self,
+        desired: &Desired,
+        manager: NodeServiceClient<Channel>,
+    ) -> Result<Option<String>, String> {
+        let order = Order::from_wire(desired).map_err(|error| error.to_string())?;
+        if order.engine.is_none() && !desired.gateway_kind.is_empty() {
+            let kind = &desired.gateway_kind;
+            return Ok(Some(format!(
+                "this node knows no engine `{kind}`: upgrade it"
+            )));
+        }
+        let engine = order.engine.unwrap_or(self.runtime.kind().engine());
+        if let Err(refusal) = self.runtime.offers(engine).await {
+            return Ok(Some(refusal.text));
+        }
+        let Some(wanted) = &order.version else {
+            return Ok(None);
+        };
+        let document = self.fetch(manager, wanted).await;
+        let document = document.map_err(|error| error.to_string())?;
+        *self.prepared() = Some(Prepared {
+            body_sha256: wanted.body_sha256,
+            document: document.clone(),
+        });
+        let number = wanted.number;
+        let refusal = match self.runtime.rehearse(engine, &document).await {
+            Ok(()) => {
+                tracing::info!("version {number} is prepared");
+                return Ok(None);
+            }
+            Err(ApplyError::Refused(refusal)) => refusal.text,
+            Err(error @ ApplyError::NotHealthy { .. }) => error.to_string(),
+            Err(error) => return Err(error.to_string()),
+        };
+        tracing::warn!("version {number} would not serve: {refusal}");
+        Ok(Some(refusal))
+    }
+
+    /// The version's document: as it was prepared, as it is stored, or from the manager.
+    pub(super) async fn fetch(
+        &self,
+        manager: NodeServiceClient<Channel>,
+        wanted: &Wanted,
+    ) -> Result<Arc<Vec<u8>>, DownloadError> {
+        let prepared = (self.prepared().as_ref())
+            .filter(|it| it.body_sha256 == wanted.body_sha256)
+            .map(|it| it.document.clone());
+        let stored = || self.store.document(&wanted.digest, &wanted.body_sha256);
+        match prepared.or_else(|| stored().map(Arc::new)) {
+            Some(document) => Ok(document),
+            None => download::document(manager, wanted).await.map(Arc::new),
+        }
+    }
+
+    /// Once it is stored.
+    pub(super) fn forget_prepared(&self, wanted: &Wanted) {
+        self.prepared()
+            .take_if(|it| it.body_sha256 == wanted.body_sha256);
+    }
+
+    fn prepared(&self) -> MutexGuard<'_, Option<Prepared>> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

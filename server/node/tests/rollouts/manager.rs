@@ -1,0 +1,94 @@
+//! A manager that only hands documents out, and counts that.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use krakend_proto::node::node_service_client::NodeServiceClient;
+use krakend_proto::node::node_service_server::{NodeService, NodeServiceServer};
+use krakend_proto::node::{self as wire, Desired};
+use sha2::{Digest, Sha256};
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::{Channel, Server};
+use tonic::{Request, Response, Status, Streaming};
+
+type Answer<T> = Result<Response<T>, Status>;
+
+#[derive(Clone, Default)]
+pub struct Manager {
+    documents: Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>,
+    downloads: Arc<AtomicUsize>,
+}
+
+impl Manager {
+    pub async fn start() -> (Self, NodeServiceClient<Channel>) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+        let listener = listener.expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        let manager = Self::default();
+        let server = Server::builder().add_service(NodeServiceServer::new(manager.clone()));
+        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let client = NodeServiceClient::connect(url).await.expect("connected");
+        (manager, client)
+    }
+
+    /// The order for it; its version has the generation's number.
+    pub fn publish(&self, generation: u64, document: &[u8]) -> Desired {
+        let digest = Sha256::digest(document).to_vec();
+        let mut documents = self.documents.lock().expect("documents");
+        documents.insert(digest.clone(), document.to_vec());
+        Desired {
+            epoch: 1,
+            generation,
+            number: generation,
+            digest: digest.clone().into(),
+            body_sha256: digest.into(),
+            size_bytes: document.len() as u64,
+            ..Desired::default()
+        }
+    }
+
+    pub fn downloads(&self) -> usize {
+        self.downloads.load(Ordering::SeqCst)
+    }
+}
+
+#[async_trait::async_trait]
+impl NodeService for Manager {
+    type SessionStream = tokio_stream::Empty<Result<wire::ManagerMessage, Status>>;
+    type DownloadStream = tokio_stream::Once<Result<wire::DocumentChunk, Status>>;
+
+    async fn download(
+        &self,
+        asked: Request<wire::DownloadRequest>,
+    ) -> Answer<Self::DownloadStream> {
+        self.downloads.fetch_add(1, Ordering::SeqCst);
+        let documents = self.documents.lock().expect("documents");
+        let document = documents.get(&asked.get_ref().digest[..]).cloned();
+        let data = document.ok_or_else(|| Status::not_found("no such version"))?;
+        let chunk = wire::DocumentChunk { data: data.into() };
+        Ok(Response::new(tokio_stream::once(Ok(chunk))))
+    }
+
+    async fn enroll(&self, _: Request<wire::EnrollRequest>) -> Answer<wire::EnrollResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn enroll_manager(
+        &self,
+        _: Request<wire::EnrollManagerRequest>,
+    ) -> Answer<wire::EnrollManagerResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn session(
+        &self,
+        _: Request<Streaming<wire::NodeMessage>>,
+    ) -> Answer<Self::SessionStream> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn renew(&self, _: Request<wire::RenewRequest>) -> Answer<wire::RenewResponse> {
+        Err(Status::unimplemented(""))
+    }
+}
