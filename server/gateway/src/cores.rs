@@ -44,7 +44,7 @@ where
     let fewest = cores
         .iter()
         .min_by_key(|core| core.connections.load(Ordering::Relaxed));
-    let core = fewest.ok_or_else(|| io::Error::other("there is no processor core"))?;
+    let core = fewest.ok_or_else(|| io::Error::other("no CPU core is available"))?;
     let stream = stream.into_std()?;
     let place = Place::on(core);
     core.runtime.spawn(async move {

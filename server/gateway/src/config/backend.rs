@@ -11,7 +11,7 @@ use super::walk::{Object, Walk};
 use crate::layers::{Level, proxy_sequential};
 
 const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
-const NO_ADDRESS: &str = "is no address; write it as \"http://name:port\" without a path";
+const NO_ADDRESS: &str = "is not a valid address; write it as \"http://name:port\" without a path";
 /// Ways of a real KrakenD to find hosts.
 const DISCOVERIES: [&str; 2] = ["static", "dns"];
 
@@ -28,7 +28,8 @@ pub fn read(
     let method = object.text("method");
     let method = method.map_or_else(|| endpoint.method.clone(), |method| method.to_uppercase());
     if http::Method::from_bytes(method.as_bytes()).is_err() || method == "CONNECT" {
-        let message = format!("{method:?} is no method of a backend; use one such as GET or POST");
+        let message =
+            format!("{method:?} is not a valid backend method; use one such as GET or POST");
         walk.strict("bad-method", object.near("method"), message);
     }
     Backend {
@@ -57,7 +58,7 @@ fn read_narrower(walk: &mut Walk, object: &Object<'_>, key: &str) -> AllowList {
     let names = object.strings(key);
     if names.iter().any(|name| name == "*") {
         let message = format!(
-            "\"*\" is no wildcard in a backend's {key}, and KrakenD lets nothing through for it; leave {key} out here to pass on whatever the endpoint lets through"
+            "\"*\" is not a wildcard in a backend's {key}, so KrakenD forwards nothing for it; omit {key} here to forward whatever the endpoint allows"
         );
         walk.warn("no-wildcard", object.to(key), message);
     }
@@ -77,7 +78,7 @@ fn read_discovery(
         let advice = walk.did_you_mean(("sd", &sd), DISCOVERIES.into_iter());
         let advice = advice.unwrap_or("static");
         let message = format!(
-            "sd {sd:?} does not exist, and KrakenD takes it for \"static\"; did you mean {advice:?}?"
+            "sd {sd:?} is unknown, so KrakenD treats it as \"static\"; did you mean {advice:?}?"
         );
         walk.doubtful("unsupported-value", object.to("sd"), message);
         return None;
@@ -86,10 +87,10 @@ fn read_discovery(
     let sanitized = own.is_empty() || !object.boolean("disable_host_sanitize");
     let name = own.first().or(inherited.hosts.first());
     if name.is_none() {
-        let message = "with \"sd\": \"dns\" and without a host KrakenD does not start; name the service in \"host\", and add \"disable_host_sanitize\": true";
+        let message = "KrakenD does not start with \"sd\": \"dns\" and no host; name the service in \"host\", and add \"disable_host_sanitize\": true";
         walk.strict("no-host", object.near("host"), message);
     } else if sanitized {
-        let message = "every request fails: with \"sd\": \"dns\" KrakenD puts http:// before the name that it looks up, which then does not exist; name it in the backend's own \"host\", and add \"disable_host_sanitize\": true";
+        let message = "every request fails: with \"sd\": \"dns\" KrakenD puts http:// in front of the name it looks up, so the lookup fails; put the name in the backend's own \"host\", and add \"disable_host_sanitize\": true";
         walk.warn("bad-host", object.near("host"), message);
     }
     Some(Discovery {
@@ -115,14 +116,14 @@ fn read_url_pattern(
         if name.starts_with("JWT.") {
             if endpoint.extra.get("auth/validator").is_none() {
                 let message = format!(
-                    "{{{name}}} in url_pattern {pattern} is a claim of a token, and the endpoint checks none; add \"auth/validator\" to its extra_config"
+                    "{{{name}}} in url_pattern {pattern} is a token claim, but the endpoint validates no token; add \"auth/validator\" to its extra_config"
                 );
                 walk.strict("unfilled-parameter", object.to("url_pattern"), message);
             }
         } else if is_sequential(name) {
             if !proxy_sequential::fills(endpoint, name) {
                 let message = format!(
-                    "nothing fills {{{name}}} in url_pattern {pattern}, and KrakenD asks for the braces: name an earlier backend, and add \"proxy\": {{\"sequential\": true}} to the endpoint's extra_config"
+                    "nothing fills {{{name}}} in url_pattern {pattern}, so KrakenD sends the braces literally; name an earlier backend, and add \"proxy\": {{\"sequential\": true}} to the endpoint's extra_config"
                 );
                 walk.strict("unfilled-parameter", object.to("url_pattern"), message);
             }
@@ -136,7 +137,7 @@ fn read_url_pattern(
     }
     if !compiled.is_valid() {
         let message = format!(
-            "url_pattern {pattern} is no path of a URL; encode spaces and special characters as %XX"
+            "url_pattern {pattern} is not a valid URL path; encode spaces and special characters as %XX"
         );
         walk.strict("bad-path", object.to("url_pattern"), message);
     }
@@ -166,7 +167,7 @@ pub fn read_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
         let Some(host) = clean_host(&written) else {
             let why = match variable {
                 Some(variable) => format!("has {}", variable.message()),
-                None if has_short_port(&written) => "has a port of one digit, which KrakenD refuses; use another, or add \"disable_host_sanitize\": true to the backend".to_owned(),
+                None if has_short_port(&written) => "has a one-digit port, which KrakenD refuses; use another, or add \"disable_host_sanitize\": true to the backend".to_owned(),
                 None => NO_ADDRESS.to_owned(),
             };
             walk.error("bad-host", pointer, format!("the host {written:?} {why}"));
@@ -175,11 +176,11 @@ pub fn read_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
         if !is_meant(&written, &host) {
             let message = match variable {
                 Some(variable) => format!(
-                    "as written {host:?} is asked: the host {written:?} has {}",
+                    "requests go to {host:?}: the host {written:?} has {}",
                     variable.message()
                 ),
                 None => format!(
-                    "of the host {written:?} KrakenD takes {host:?}, which cannot be reached or was not meant; write it as \"http://name:port\" without a path"
+                    "KrakenD reads the host {written:?} as {host:?}, which is unreachable or unintended; write it as \"http://name:port\" without a path"
                 ),
             };
             walk.warn("bad-host", pointer, message);

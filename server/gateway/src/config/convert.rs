@@ -107,7 +107,7 @@ impl Conversion<'_> {
         if nanoseconds != 0 && nanoseconds < LEAST_MEANT_NANOSECONDS {
             let name = self.pointer.rsplit('/').next().unwrap_or_default();
             let message = format!(
-                "{name:?}: {value} without a unit is that many nanoseconds to KrakenD; write \"{value}s\" if you mean seconds"
+                "{name:?}: KrakenD reads {value} without a unit as nanoseconds; write \"{value}s\" if you mean seconds"
             );
             self.walk
                 .strict("wrong-type", self.pointer.clone(), message);

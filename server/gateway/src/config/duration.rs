@@ -32,7 +32,7 @@ pub fn nanoseconds(text: &str) -> Result<i64, String> {
             .unwrap_or(rest.len());
         let number: f64 = rest[..digits]
             .parse()
-            .map_err(|_| format!("{text:?} is no duration; {HELP}"))?;
+            .map_err(|_| format!("{text:?} is not a duration; {HELP}"))?;
         rest = &rest[digits..];
         let unit_end = rest
             .find(|c: char| c.is_ascii_digit() || c == '.')

@@ -58,7 +58,7 @@ fn read_concurrent_calls(walk: &mut Walk, object: &Object<'_>) -> usize {
     let calls = object.integer("concurrent_calls").unwrap_or(1);
     if calls > MAX_CONCURRENT_CALLS {
         let message = format!(
-            "concurrent_calls {calls} is more than the embedded gateway makes; set it to {MAX_CONCURRENT_CALLS} at most"
+            "concurrent_calls {calls} exceeds the embedded gateway's limit; set it to {MAX_CONCURRENT_CALLS} or less"
         );
         let message = Message::about("concurrent_calls", message);
         walk.unsupported("unsupported-value", object.to("concurrent_calls"), message);
@@ -99,7 +99,7 @@ fn read_method(walk: &mut Walk, object: &Object<'_>) -> String {
     let method = written.unwrap_or_else(|| "GET".to_owned()).to_uppercase();
     if !METHODS.contains(&method.as_str()) {
         let message = format!(
-            "{method:?} is no method of an endpoint; use one of {}",
+            "{method:?} is not a valid endpoint method; use one of {}",
             METHODS.join(", ")
         );
         walk.strict("bad-method", object.to("method"), message);
@@ -151,8 +151,7 @@ pub fn judge_encoding(
         Some(near) => format!("did you mean {near:?}?"),
         None => format!("use one of {}", known.join(", ")),
     };
-    let message =
-        format!("{key} {name:?} does not exist, and KrakenD takes it for \"json\"; {advice}");
+    let message = format!("{key} {name:?} is unknown, so KrakenD treats it as \"json\"; {advice}");
     walk.warn("unsupported-value", pointer, message);
 }
 
@@ -197,7 +196,7 @@ fn read_backends(
     let mut backends = endpoint.backends.iter();
     if backends.len() > 0 && backends.all(|it| proxy::shadow(it).is_some()) {
         let message = format!(
-            "all backends of {} {} are shadows, whose answers nobody gets, and KrakenD always answers 500; add one that is none",
+            "all backends of {} {} are shadows, so KrakenD always answers 500; add a regular backend",
             endpoint.method, endpoint.endpoint
         );
         walk.strict("no-backend", object.to("backend"), message);

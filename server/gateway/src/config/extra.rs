@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::client_ip::{ClientIpRules, bad_proxy};
 use super::levels::{ERROR_BODY, ROUTER};
 use super::model::{Extra, RouterOptions};
-use super::namespaces::{check_options, judge, short_namespace};
+use super::namespaces::{check_edition, check_options, judge, short_namespace};
 use super::walk::{Object, Walk};
 use crate::layers::{self, Level, Notes, Weight};
 
@@ -56,6 +56,7 @@ fn read_layer(walk: &mut Walk, extra: &Object<'_>, name: &str, level: Level, lay
         };
         return judge(walk, extra, name, level);
     };
+    check_edition(walk, extra, name, namespace);
     check_options(walk, extra, name, namespace);
     let mut notes = Notes::default();
     for check in checks {
@@ -81,7 +82,8 @@ fn read_router(walk: &mut Walk, router: &Object<'_>) -> RouterOptions {
         .as_deref()
         .is_some_and(|path| !path.starts_with('/') || path.contains(['{', '}', '*', ':']))
     {
-        let message = "health_path must begin with \"/\" and hold no parameters; write one such as \"/health\"";
+        let message =
+            "health_path must begin with \"/\" and have no parameters, for example \"/health\"";
         walk.error("bad-path", router.to("health_path"), message);
     }
     let health_path =
@@ -114,7 +116,7 @@ fn read_router(walk: &mut Walk, router: &Object<'_>) -> RouterOptions {
 fn read_client_ip(walk: &mut Walk, router: &Object<'_>) -> ClientIpRules {
     if let Some(proxy) = bad_proxy(router.map) {
         let message = format!(
-            "{proxy:?} is no address and no network, so KrakenD does not trust it nor those after it; write one such as \"10.0.0.0/8\""
+            "{proxy:?} is not an address or a network, so KrakenD trusts neither it nor the entries after it; use a value like \"10.0.0.0/8\""
         );
         walk.strict("bad-option", router.to("trusted_proxies"), message);
     }

@@ -37,7 +37,7 @@ impl Report {
             self.each(|finding| {
                 if finding.severity == Severity::Error && !FATAL_AT_START.contains(&finding.code) {
                     finding.severity = Severity::Warning;
-                    finding.message = format!("{} ({} takes it)", finding.message, heard.by);
+                    finding.message = format!("{} ({} accepts it)", finding.message, heard.by);
                 }
             });
             return self;
@@ -85,7 +85,7 @@ impl Report {
             line: 1,
             column: 1,
             message: format!(
-                "{why}, so the built-in check judged: a gateway may still refuse what it takes, and then keeps what it has"
+                "{why}, so only the built-in check ran; a gateway may still refuse this version and keep its current one"
             ),
         });
         self
@@ -277,7 +277,7 @@ mod tests {
         };
         let report = judged(r#"{"version": 3, "timeout": "3"}"#);
         assert!(
-            !report.has_errors() && report.to_string().contains("on web-1 takes it"),
+            !report.has_errors() && report.to_string().contains("on web-1 accepts it"),
             "{report}"
         );
         assert!(judged(r#"{"version": 3, "port": 70000}"#).has_errors());

@@ -111,7 +111,7 @@ fn hidden_secrets(document: &[u8]) -> Option<Report> {
     };
     let mut walk = Walk::new(Strictness::Strict);
     for pointer in krakend_redact::placeholders(&value) {
-        let message = "a secret was hidden here from whoever made this copy; write the secret itself, or start from a copy with all of them: `config export`, for operators".to_owned();
+        let message = "this is a placeholder for a hidden secret; enter the secret, or start from `config export` (needs the operator role)".to_owned();
         walk.error("hidden-secret", pointer, message);
     }
     Some(walk.report(text)).filter(Report::has_errors)

@@ -199,7 +199,8 @@ const TUNES: [&str; 2] = ["generator/", "telemetry/"];
 const FOR_BROWSERS: [&str; 2] = ["security/cors", "security/http"];
 
 /// Limits have one place; anywhere else KrakenD passes them over.
-const PLACES: [(&str, &str); 3] = [
+const PLACES: [(&str, &str); 4] = [
+    ("qos/ratelimit/service", "the service"),
     ("qos/ratelimit/router", "an endpoint"),
     ("qos/ratelimit/proxy", "a backend"),
     ("qos/circuit-breaker", "a backend"),
@@ -236,14 +237,15 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
     let pointer = extra.to(name);
     let short = short_namespace(name);
     let is_known = is_community(short) || ENTERPRISE.contains(&short) && !walk.is_lenient();
+    let elsewhere = PLACES.iter().find(|it| it.0 == short && it.1 != level);
     if is_known && short.starts_with("telemetry/") {
         let message = format!(
-            "the embedded gateway does not have {name:?} of {level} and sends nothing there; its requests are served all the same"
+            "the embedded gateway does not support {name:?} in {level} and sends nothing there; requests are still served"
         );
         walk.aside("no-telemetry", pointer, message);
-    } else if let Some((_, place)) = PLACES.iter().find(|it| it.0 == short && it.1 != level) {
+    } else if let Some((_, place)) = elsewhere.filter(|_| is_known) {
         let message = format!(
-            "KrakenD ignores the namespace {name:?} of {level}, so nothing is limited there; it belongs to {place}"
+            "KrakenD ignores the namespace {name:?} of {level}, so nothing is limited there; move it to {place}"
         );
         walk.aside("misplaced-namespace", pointer, message);
     } else if is_community(short) {
@@ -251,21 +253,19 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
         let place = ONLY_IN.iter().find(|(known, _)| *known == short);
         if let Some((_, place)) = place.filter(|(_, place)| *place != level) {
             let message = format!(
-                "KrakenD reads the namespace {name:?} in {place} alone: here, in {level}, {}",
+                "KrakenD reads the namespace {name:?} only in {place}: in {level}, {}",
                 loss(short)
             );
             return walk.warn("ignored-key", pointer, message);
         }
         let advice = match guards(short) {
             _ if short.starts_with("plugin/") => {
-                "it names Go code of your own, which only KrakenD loads: run this fleet on KrakenD (install it on the nodes, and they take it)"
+                "it names a Go plugin, which only KrakenD loads: run this fleet on KrakenD (nodes use it once it is installed)"
             }
             true => {
-                "run this fleet on KrakenD (install it on the nodes, and they take it): without it requests would pass that it stops"
+                "run this fleet on KrakenD (nodes use it once it is installed): without this namespace, requests that it blocks would get through"
             }
-            false => {
-                "remove it, or run this fleet on KrakenD (install it on the nodes, and they take it)"
-            }
+            false => "remove it, or run this fleet on KrakenD (nodes use it once it is installed)",
         };
         let message = format!(
             "the namespace {name:?} of {level} is not supported by the embedded gateway; {advice}"
@@ -273,7 +273,7 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
         walk.unsupported("unsupported-namespace", pointer, message);
     } else if ENTERPRISE.contains(&short) {
         let message = format!(
-            "the namespace {name:?} of {level} is of the Enterprise edition of KrakenD: any other gateway ignores it, and {}",
+            "the namespace {name:?} of {level} is a feature of the Enterprise edition of KrakenD: other gateways ignore it, and {}",
             loss(short)
         );
         match TUNES.iter().any(|known| short.starts_with(known)) {
@@ -298,6 +298,17 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
     }
 }
 
+/// Warns of a namespace that the engine has and KrakenD CE ignores. Every fleet hears of it, because a fleet can change its engine.
+pub fn check_edition(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) {
+    if ENTERPRISE.contains(&short) {
+        let message = format!(
+            "{name:?} works on the embedded gateway and on KrakenD Enterprise; KrakenD CE ignores it, so there {}",
+            loss(short)
+        );
+        walk.warn("enterprise-namespace", extra.to(name), message);
+    }
+}
+
 /// Options with names of version 2 are ignored like namespaces that do not exist.
 pub fn check_options(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) {
     let Some(options) = extra.object(name) else {
@@ -306,7 +317,7 @@ pub fn check_options(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &st
     for option in options.map.keys() {
         if let Some(present) = old_names::of_option(short, option) {
             let message = format!(
-                "{option:?} in {name:?} is called {present:?} since version 3; as written KrakenD ignores it"
+                "{option:?} in {name:?} was renamed to {present:?} in version 3; KrakenD ignores the old name"
             );
             walk.strict_key("unknown-option", options.to(option), message);
         }
@@ -316,7 +327,7 @@ pub fn check_options(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &st
 fn unknown(walk: &mut Walk, name: &str, level: &str) -> String {
     if let Some(short) = meant(walk, name) {
         return format!(
-            "KrakenD ignores the namespace {name:?} of {level}, so as written {}; did you mean {short:?}?",
+            "KrakenD ignores the namespace {name:?} of {level}, so {}; did you mean {short:?}?",
             loss(short)
         );
     }
@@ -326,7 +337,7 @@ fn unknown(walk: &mut Walk, name: &str, level: &str) -> String {
             "the namespace {name:?} of {level} is unknown: KrakenD ignores it, unless a plugin of yours reads it"
         ),
         false => format!(
-            "KrakenD ignores the namespace {name:?} of {level}, so as written {}; it knows {}",
+            "KrakenD ignores the namespace {name:?} of {level}, so {}; known namespaces: {}",
             loss(name),
             relatives.join(", ")
         ),
@@ -380,7 +391,7 @@ pub fn misplaced(name: &str, level: &str) -> Option<String> {
         name.contains('/') && (is_community(short) || ENTERPRISE.contains(&short) || guards(short));
     is_one.then(|| {
         format!(
-            "{name:?} belongs into the \"extra_config\" of {level}: here KrakenD ignores it, and {}",
+            "{name:?} belongs in the \"extra_config\" of {level}: here KrakenD ignores it, and {}",
             loss(short)
         )
     })

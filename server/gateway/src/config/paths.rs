@@ -62,18 +62,20 @@ pub fn flaw(path: &str, anywhere: bool) -> Option<Flaw> {
     names.dedup();
     if names.len() < count {
         return Some(Flaw::Odd(
-            "has a parameter twice; give each its own name".to_owned(),
+            "uses a parameter twice; give each its own name".to_owned(),
         ));
     }
     path.contains(['?', '#']).then(|| {
-        Flaw::Odd("holds ? or #; list query strings in \"input_query_strings\" instead".to_owned())
+        Flaw::Odd(
+            "contains ? or #; list query strings in \"input_query_strings\" instead".to_owned(),
+        )
     })
 }
 
 fn segment_flaw(segment: &str, names: &[&str], anywhere: bool) -> Option<Flaw> {
     if segment.ends_with('*') {
         return Some(Flaw::Odd(
-            "ends in a wildcard, which the Enterprise edition of KrakenD serves alone: any other ends when it starts".to_owned(),
+            "ends in a wildcard, which needs the Enterprise edition of KrakenD: other editions exit at startup".to_owned(),
         ));
     }
     let Some(open) = segment.find('{') else {
@@ -88,7 +90,7 @@ fn segment_flaw(segment: &str, names: &[&str], anywhere: bool) -> Option<Flaw> {
         let inside = open > 0 && !anywhere && segment.ends_with('}');
         return Some(Flaw::Odd(match inside {
             true => format!(
-                "has a parameter inside the segment {segment:?}, which KrakenD takes as text; add \"disable_rest\": true to the service"
+                "has a parameter inside the segment {segment:?}, which KrakenD treats as text; add \"disable_rest\": true to the service"
             ),
             false => format!(
                 "has the parameter {:?}; name it with letters, digits, - and _",
@@ -102,7 +104,7 @@ fn segment_flaw(segment: &str, names: &[&str], anywhere: bool) -> Option<Flaw> {
             "has two parameters in the segment {segment:?}, which KrakenD's router refuses; put a / between them"
         ))),
         rest => Some(Flaw::Odd(format!(
-            "has {rest:?} behind a parameter, which KrakenD's router reads as part of the parameter's name; let the parameter end the segment"
+            "has {rest:?} after a parameter, which KrakenD's router reads as part of the parameter's name; let the parameter end the segment"
         ))),
     }
 }

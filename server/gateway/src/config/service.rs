@@ -93,7 +93,7 @@ pub fn has_version(walk: &mut Walk, value: &Value) -> bool {
     let message = match whole_number(version) {
         Some(3) | None => return true,
         Some(old @ 1..=2) => format!(
-            "this is a configuration of version {old}, for KrakenD 1; KrakenD's migration tool rewrites it for version 3: https://www.krakend.io/docs/configuration/migrating/"
+            "this is a version {old} configuration, for KrakenD 1; KrakenD's migration tool rewrites it for version 3: https://www.krakend.io/docs/configuration/migrating/"
         ),
         Some(other) => format!("version {other} does not exist; write \"version\": 3"),
     };
@@ -122,7 +122,7 @@ fn read_port(walk: &mut Walk, root: &Object<'_>) -> u16 {
     match root.integer("port") {
         None | Some(0) => DEFAULT_PORT,
         Some(port) => u16::try_from(port).unwrap_or_else(|_| {
-            let message = format!("port {port} does not exist; choose one from 1 to 65535");
+            let message = format!("port {port} is out of range; choose one from 1 to 65535");
             walk.error("bad-port", root.to("port"), message);
             DEFAULT_PORT
         }),
@@ -137,7 +137,7 @@ fn read_listen_ip(walk: &mut Walk, root: &Object<'_>) -> Option<IpAddr> {
             let message = match variable_in(&text) {
                 Some(variable) => format!("listen_ip is {}", variable.message()),
                 None => format!(
-                    "listen_ip {text:?} is no IP address; write one such as \"0.0.0.0\" or \"::\""
+                    "listen_ip {text:?} is not an IP address; use a value like \"0.0.0.0\" or \"::\""
                 ),
             };
             walk.error("bad-listen-ip", root.to("listen_ip"), message);
@@ -209,7 +209,7 @@ impl Paths {
             let first = self.names.entry(key).or_insert_with(|| name.to_owned());
             if first != name {
                 let message = format!(
-                    "{path} has {{{name}}} where an earlier endpoint has {{{first}}}, which KrakenD's router refuses; give both one name"
+                    "{path} has {{{name}}} where an earlier endpoint has {{{first}}}, which KrakenD's router refuses; use the same name in both"
                 );
                 walk.real_only("parameter-name-conflict", object.near("endpoint"), message);
                 return;

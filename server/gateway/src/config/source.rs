@@ -9,9 +9,9 @@ use super::unfilled::{Unfilled, variable_at};
 /// The longest document that is read, in bytes.
 pub const MAX_DOCUMENT_BYTES: usize = 16 * 1024 * 1024;
 
-const COMMENTS: &str = "comments are not JSON; take them out, or write them as members whose name begins with \"@\", such as \"@comment\": \"…\"";
-const YAML: &str = "this is YAML, and configurations are published as JSON; convert it (`yq -o=json FILE` does), and publish what comes out";
-const TOML: &str = "this is TOML, and configurations are published as JSON; convert it (`yq -p=toml -o=json FILE` does), and publish what comes out";
+const COMMENTS: &str = "comments are not JSON; remove them, or write them as members whose name begins with \"@\", such as \"@comment\": \"…\"";
+const YAML: &str = "this is YAML, and configurations are published as JSON; convert it (`yq -o=json FILE` does), and publish the result";
+const TOML: &str = "this is TOML, and configurations are published as JSON; convert it (`yq -p=toml -o=json FILE` does), and publish the result";
 const UTF_16: &str =
     "the document is UTF-16, as some editors and PowerShell save it; save it as UTF-8";
 
@@ -82,7 +82,7 @@ fn why(text: &str, offset: usize, reason: &str) -> String {
     }
     let reason = reason.split(" at line ").next().unwrap_or(reason);
     let advice = match after.starts_with('\'') {
-        true => "JSON has double quotes",
+        true => "JSON uses double quotes",
         false => "correct it here or just before",
     };
     format!("the document is not valid JSON: {reason}; {advice}")
@@ -131,10 +131,10 @@ mod tests {
             ("# mine\n---\nversion: 3\n", "this is YAML", (1, 1)),
             ("\"version\": 3\n", "this is YAML", (1, 10)),
             ("version = 3\n", "this is TOML", (1, 1)),
-            ("{\"port\": $PORT}", "filled in: `$PORT`", (1, 10)),
+            ("{\"port\": $PORT}", "variable: `$PORT`", (1, 10)),
             (
                 "{\"port\": ${PORT:-80}}",
-                "filled in: `${PORT:-80}`",
+                "variable: `${PORT:-80}`",
                 (1, 10),
             ),
             ("{\"port\": {{ .port }}}", "FC_OUT", (1, 11)),

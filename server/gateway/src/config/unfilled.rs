@@ -14,10 +14,10 @@ impl Unfilled<'_> {
     pub fn message(self) -> String {
         match self {
             Unfilled::Variable(name) => format!(
-                "a variable that nobody has filled in: `{name}`; write its value, or fill the file in before you publish it (envsubst does)"
+                "an unsubstituted variable: `{name}`; write its value, or run the file through envsubst before you publish it"
             ),
             Unfilled::Template => {
-                "a template that nobody has rendered: let KrakenD render it (FC_ENABLE=1, FC_OUT=FILE), and take what comes out".to_owned()
+                "an unrendered template: let KrakenD render it (FC_ENABLE=1, FC_OUT=FILE), and use the result".to_owned()
             }
         }
     }

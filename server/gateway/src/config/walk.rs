@@ -156,13 +156,13 @@ impl Walk {
                 }
                 Support::Replaced => {
                     let message = format!(
-                        "KrakenD takes the endpoint's {name} for its backends; set it there, and leave it out here"
+                        "KrakenD uses the endpoint's {name} for its backends; set it there instead"
                     );
                     self.warn("ignored-key", pointer, message);
                     continue;
                 }
                 Support::Lacking => {
-                    "remove it, or run this fleet on KrakenD (install it on the nodes, and they take it)"
+                    "remove it, or run this fleet on KrakenD (nodes use it once it is installed)"
                 }
             };
             let message = format!(
@@ -178,7 +178,7 @@ impl Walk {
         let code = "unknown-key";
         if let Some(present) = old_names::of_key(name) {
             let message = format!(
-                "{name:?} is called {present:?} since version 3; as written KrakenD ignores it"
+                "{name:?} was renamed to {present:?} in version 3; KrakenD ignores the old name"
             );
             return match present {
                 // As written more is shown than its author meant.
@@ -189,7 +189,7 @@ impl Walk {
         if let Some(message) = namespaces::misplaced(name, level.name) {
             return self.strict_key(code, pointer, message);
         }
-        let told = format!("{name:?} is no key of {}", level.name);
+        let told = format!("{name:?} is not a key of {}", level.name);
         match self.did_you_mean((level.name, name), level.names()) {
             Some(near) => {
                 let message = format!("{told}; did you mean {near:?}?");
@@ -233,7 +233,7 @@ impl Walk {
             name => name.to_owned(),
         };
         let why = match variable {
-            Some(variable) => format!("here is {}", variable.message()),
+            Some(variable) => format!("not {}", variable.message()),
             None => format!("not {}", type_name(found)),
         };
         let message = format!("{what} must be {expected}, {why}");

@@ -34,7 +34,7 @@ impl Backend {
         statistics: &Arc<Statistics>,
     ) -> Result<NextProxy, String> {
         let method = Method::from_bytes(backend.method.as_bytes())
-            .map_err(|_| format!("{:?} is no HTTP method", backend.method))?;
+            .map_err(|_| format!("{:?} is not an HTTP method", backend.method))?;
         Ok(Arc::new(Backend {
             method,
             input_headers: Passing::backend(&backend.input_headers),

@@ -23,10 +23,10 @@ pub const MAX_BUFFERED_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
     /// The backend broke off; what the client has is incomplete.
-    #[error("the backend broke the answer off: {0}")]
+    #[error("the backend's response was cut short: {0}")]
     Backend(#[source] std::io::Error),
     /// It says that it is packed, and cannot be unpacked.
-    #[error("the backend's answer is no good gzip: {0}")]
+    #[error("the backend's response is not valid gzip: {0}")]
     Packed(#[source] std::io::Error),
     /// The endpoint's timeout covers the whole answer, as with KrakenD.
     #[error(

@@ -47,12 +47,12 @@ const CLOSE: HeaderValue = HeaderValue::from_static("close");
 /// Why a call gave no usable answer.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    #[error("the backend's address is no URL: {0}")]
+    #[error("the backend's address is not a URL: {0}")]
     Address(#[from] http::uri::InvalidUri),
-    #[error("the exchange with the backend failed: {}", whole(.0))]
+    #[error("the backend request failed: {}", whole(.0))]
     Exchange(#[from] ExchangeError),
     #[error(
-        "the client's body is larger than the gateway keeps; a single backend gets one of any size"
+        "the request body is too large to buffer; an endpoint with a single backend has no limit"
     )]
     BodyTooLarge,
     /// Neither 200 nor 201. In KrakenD's words: clients may read them.
@@ -69,9 +69,9 @@ pub enum CallError {
     /// Of several backends that all failed.
     #[error("{}", lines(.0))]
     Several(Vec<CallError>),
-    #[error("a parameter has a control character, which no address may have")]
+    #[error("a parameter contains a control character, which URLs do not allow")]
     ControlCharacter,
-    #[error("a parameter would lead out of the path that the backend's pattern names")]
+    #[error("a parameter would escape the path of the backend's url_pattern")]
     StepUp,
     #[error("no host was chosen for the backend")]
     NoAddress,
@@ -81,7 +81,7 @@ pub enum CallError {
     Timeout,
     #[error("the backend redirected {MAX_REQUESTS} times")]
     TooManyRedirects,
-    #[error("the backend redirected to {0:?}, which is no address")]
+    #[error("the backend redirected to {0:?}, which is not a valid address")]
     BadRedirect(String),
 }
 

@@ -82,7 +82,7 @@ impl Found {
     async fn renew(&self) {
         let found = spread((self.lookup)(self.discovery.name.clone()).await);
         if found.is_empty() {
-            tracing::warn!(name = %self.discovery.name, "DNS has no SRV record of this service");
+            tracing::warn!(name = %self.discovery.name, "DNS has no SRV record for this service");
             return;
         }
         let mut known = HashMap::new();

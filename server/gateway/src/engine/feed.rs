@@ -22,7 +22,7 @@ pub fn read(document: &[u8]) -> Result<Json, CallError> {
             "rss" | "rdf" => from_rss(&root),
             "feed" => from_atom(&root),
             other => {
-                let message = format!("{other:?} is no feed of RSS or Atom");
+                let message = format!("{other:?} is not an RSS or Atom feed");
                 return Err(CallError::Decode(message));
             }
         }

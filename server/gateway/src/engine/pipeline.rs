@@ -52,7 +52,7 @@ fn together(
     let layered = backends.iter().map(|it| backend(it, endpoint, place));
     let mut layered = layered.collect::<Result<Vec<_>, _>>()?;
     match layered.len() {
-        0 => return Err("it has no backend whose answer counts".to_owned()),
+        0 => return Err("it has only shadow backends".to_owned()),
         1 => return Ok(layered.remove(0)),
         _ => {}
     }

@@ -31,7 +31,7 @@ pub enum Part {
 
 /// The first element of a document; what follows is ignored, as KrakenD does.
 pub fn read(document: &[u8]) -> Result<Element, CallError> {
-    let wrong = |why: String| CallError::Decode(format!("it is no XML: {why}"));
+    let wrong = |why: String| CallError::Decode(format!("invalid XML: {why}"));
     let document = decoded(document).map_err(wrong)?;
     let mut reader = Reader::from_str(&document);
     let mut open: Vec<Element> = Vec::new();
@@ -49,7 +49,7 @@ pub fn read(document: &[u8]) -> Result<Element, CallError> {
                 let name = entity.xml10_content();
                 let char = entity.resolve_char_ref().ok().flatten().map(String::from);
                 let meant = char.or_else(|| resolve_predefined_entity(&name).map(str::to_owned));
-                text.push_str(&meant.ok_or_else(|| wrong(format!("nobody knows &{name};")))?);
+                text.push_str(&meant.ok_or_else(|| wrong(format!("unknown entity &{name};")))?);
                 continue;
             }
             _ => {}
@@ -62,7 +62,7 @@ pub fn read(document: &[u8]) -> Result<Element, CallError> {
         let ended = match &event {
             Event::Start(start) | Event::Empty(start) => {
                 if open.len() == MAX_DEPTH {
-                    return Err(wrong("its elements go too deep".to_owned()));
+                    return Err(wrong("its elements are nested too deeply".to_owned()));
                 }
                 open.push(Element::begin(start).map_err(wrong)?);
                 matches!(event, Event::Empty(_))
@@ -97,7 +97,7 @@ fn decoded(document: &[u8]) -> Result<Cow<'_, str>, String> {
     let label = named.and_then(|(_, rest)| rest.split(['"', '\'']).nth(1));
     let encoding = match label {
         Some(label) => Encoding::for_label(label.as_bytes())
-            .ok_or_else(|| format!("the encoding {label:?} does not exist"))?,
+            .ok_or_else(|| format!("unknown encoding {label:?}"))?,
         None => UTF_8,
     };
     if encoding == UTF_8 {

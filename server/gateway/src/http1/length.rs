@@ -121,7 +121,7 @@ impl Chunks {
         }
         match found {
             b"" | b"\r" => Ok(false),
-            _ => Err(bad("a chunk is longer than it says")),
+            _ => Err(bad("a chunk is longer than its declared size")),
         }
     }
 
@@ -154,7 +154,7 @@ impl Chunks {
             },
         };
         if self.beside > MOST_BESIDE {
-            return Err(bad("its chunks have too much beside their data"));
+            return Err(bad("its chunks have too much overhead"));
         }
         read.advance(end + 1);
         Ok(true)

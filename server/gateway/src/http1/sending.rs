@@ -82,7 +82,9 @@ where
                 self.sizing = None;
                 return match is_whole {
                     true => Ok(Put::All),
-                    false => Err(io::Error::other("the body is shorter than it says")),
+                    false => Err(io::Error::other(
+                        "the body is shorter than its declared length",
+                    )),
                 };
             };
             match Pin::new(&mut *body).poll_frame(cx) {

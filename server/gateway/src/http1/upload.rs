@@ -93,7 +93,7 @@ impl Drop for Feed {
     fn drop(&mut self) {
         let is_over = self.0.lock().end.is_some();
         if !is_over {
-            let gone = io::Error::new(io::ErrorKind::ConnectionAborted, "the client went away");
+            let gone = io::Error::new(io::ErrorKind::ConnectionAborted, "the client disconnected");
             self.end(Err(gone));
         }
     }

@@ -13,9 +13,9 @@ const MAX_DEPTH: usize = 10_000;
 /// Why a text holds no value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    #[error("the text ends within a value")]
+    #[error("the text ends in the middle of a value")]
     End,
-    #[error("byte {0} does not belong there")]
+    #[error("unexpected byte at offset {0}")]
     Unexpected(usize),
     #[error("it is nested more than {MAX_DEPTH} levels deep")]
     TooDeep,

@@ -85,13 +85,13 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Uri)> {
     let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     if uri.is_none() {
         let message = format!(
-            "token_url {:?} is no address, so the backend could not be asked; write one such as https://id.example.com/token",
+            "token_url {:?} is not a valid URL, so every backend request would fail; use a value like https://id.example.com/token",
             written.token_url
         );
         notes.error("/token_url", message);
     }
     if written.endpoint_params.contains_key("scope") {
-        let message = "KrakenD gets no token with a scope here; use \"scopes\"";
+        let message = "KrakenD gets no token if the scope is set here; use \"scopes\"";
         notes.error("/endpoint_params/scope", message);
     }
     Some((written, uri?))
@@ -264,7 +264,7 @@ fn read_token(kind: &str, text: &[u8]) -> Result<Token, String> {
         return Err("the answer has no access_token".to_owned());
     }
     let mut header = HeaderValue::from_str(&format!("{kind} {token}"))
-        .map_err(|_| "the token fits into no header".to_owned())?;
+        .map_err(|_| "the token is not a valid header value".to_owned())?;
     header.set_sensitive(true);
     Ok(Token {
         header,

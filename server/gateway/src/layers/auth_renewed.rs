@@ -81,8 +81,8 @@ impl<T: Send + Sync + 'static> Renewed<T> {
                 *last = Some(at);
                 match timeout(FETCH_TIMEOUT, fetch).await {
                     Ok(Ok(value)) => this.current.store(Some(Arc::new(Fetched { value, at }))),
-                    Ok(Err(why)) => log.warning(format_args!("nothing comes from {why}")),
-                    Err(_) => log.warning("the server gives no answer in time"),
+                    Ok(Err(why)) => log.warning(format_args!("cannot fetch {why}")),
+                    Err(_) => log.warning("the server timed out"),
                 }
             }
             this.is_renewed.store(false, Ordering::Relaxed);

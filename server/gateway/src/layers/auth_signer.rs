@@ -49,7 +49,7 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Algorith
     let algorithm = Algorithm::named(&written.alg);
     if algorithm.is_none() {
         let message = format!(
-            "KrakenD does not sign with {:?} and answers every request with 401; \"alg\" is one of {}",
+            "KrakenD cannot sign with {:?} and answers every request with 401; \"alg\" is one of {}",
             written.alg,
             Algorithm::names()
         );

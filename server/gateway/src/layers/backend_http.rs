@@ -27,7 +27,8 @@ pub fn check(options: &Value, notes: &mut Notes) {
     let mut options = Options::new(options, notes);
     let details = options.text(DETAILS);
     if options.flag(CODE) && !details.is_empty() {
-        let message = "return_error_code has no effect beside return_error_details; remove one";
+        let message =
+            "return_error_code has no effect together with return_error_details; remove one";
         options.warn(CODE, message);
     }
     options.end();

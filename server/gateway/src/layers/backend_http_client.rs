@@ -12,7 +12,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
     for name in ENTERPRISE {
         if options.get(name).is_some() {
             let message = format!(
-                "{name:?} is of the Enterprise edition of KrakenD: any other gateway ignores it"
+                "{name:?} is a feature of the Enterprise edition of KrakenD: other gateways ignore it"
             );
             notes.doubt(format!("/{name}"), message);
         }

@@ -27,6 +27,7 @@ pub mod qos_http_cache;
 mod qos_ratelimit_bucket;
 mod qos_ratelimit_proxy;
 mod qos_ratelimit_router;
+mod qos_ratelimit_service;
 mod security_bot_detector;
 mod security_cors;
 mod security_http;
@@ -133,6 +134,12 @@ pub static ENTRY: &[Feature<Wrap<NextResponder>>] = &[
 
 /// Behind the router, around all that the service answers but redirects and its health; innermost first.
 pub static SERVICE: &[Feature<Wrap<NextResponder>>] = &[
+    // Innermost, so that bots use up nobody's tokens and its refusals get the security headers.
+    Feature {
+        namespace: "qos/ratelimit/service",
+        check: qos_ratelimit_service::check,
+        wrap: qos_ratelimit_service::wrap,
+    },
     Feature {
         namespace: "security/bot-detector",
         check: security_bot_detector::check,

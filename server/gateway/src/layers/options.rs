@@ -17,7 +17,7 @@ impl<'o> Options<'o> {
         if map.is_none() {
             notes.error(
                 "",
-                "the options must be an object; as written KrakenD ignores them",
+                "the options must be an object; KrakenD ignores anything else",
             );
         }
         Options {
@@ -37,7 +37,7 @@ impl<'o> Options<'o> {
         let value = self.map?.get(key).filter(|value| !value.is_null())?;
         let read = read(value);
         if read.is_none() {
-            let message = format!("{key:?} must be {expected}; as written KrakenD ignores it");
+            let message = format!("{key:?} must be {expected}; KrakenD ignores anything else");
             self.notes.error(format!("/{key}"), message);
         }
         read
@@ -103,7 +103,8 @@ impl<'o> Options<'o> {
         for name in self.map.into_iter().flat_map(Map::keys) {
             let is_comment = name.starts_with(['@', '$', '_', '#']);
             if !is_comment && !self.known.contains(&name.as_str()) {
-                let message = format!("{name:?} is no option here, KrakenD ignores it; remove it");
+                let message =
+                    format!("{name:?} is not an option here, and KrakenD ignores it; remove it");
                 self.notes.warn(format!("/{name}"), message);
             }
         }

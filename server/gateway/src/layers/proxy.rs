@@ -57,7 +57,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
     options.flag(SEQUENTIAL);
     options.texts(PROPAGATED);
     if !matches!(options.text("combiner"), "" | "default") {
-        let message = "the combiner does not exist, and KrakenD takes \"default\"; remove it";
+        let message = "the combiner is unknown, so KrakenD uses \"default\"; remove it";
         options.warn("combiner", message);
     }
     options.leave(proxy_static::NAME);
@@ -72,7 +72,7 @@ pub fn check_backend(options: &Value, notes: &mut Notes) {
     options.flag(SHADOW);
     let timeout = options.text(SHADOW_TIMEOUT);
     if !timeout.is_empty() && parse_duration(timeout).is_err() {
-        let message = "shadow_timeout must be a duration such as \"2s\"; as written KrakenD takes the endpoint's timeout";
+        let message = "shadow_timeout must be a duration such as \"2s\"; otherwise KrakenD uses the endpoint's timeout";
         options.warn(SHADOW_TIMEOUT, message);
     }
     options.leave(proxy_flatmap::NAME);

@@ -32,7 +32,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
     };
     let Some(operations) = filter.as_array() else {
         let message =
-            "flatmap_filter must be a list of operations; as written KrakenD filters nothing";
+            "flatmap_filter must be a list of operations; otherwise KrakenD filters nothing";
         return notes.error(format!("/{NAME}"), message);
     };
     for (at, operation) in operations.iter().enumerate() {
@@ -48,7 +48,7 @@ fn flaw(operation: &Value) -> Option<&'static str> {
     let count = args.map_or(0, Vec::len);
     match operation.get("type").and_then(Value::as_str) {
         Some("move" | "append") if count != 2 || !texts => {
-            Some("\"args\" must be two paths: from where, and where to")
+            Some("\"args\" must be two paths: source and destination")
         }
         Some("del") if !texts => Some("\"args\" must be a list of paths"),
         Some("move" | "append" | "del") => None,

@@ -41,14 +41,14 @@ pub fn check(options: &Value, notes: &mut Notes) {
         return;
     };
     if !options.get("data").is_some_and(Value::is_object) {
-        let message = "static needs \"data\", an object; as written KrakenD adds nothing";
+        let message = "static needs \"data\", an object; otherwise KrakenD adds nothing";
         notes.error("/static", message);
     }
     let names = STRATEGIES.map(|(name, _)| name);
     let strategy = options.get("strategy");
     if strategy.is_some_and(|it| !names.iter().any(|name| it == name)) {
         let message = format!(
-            "the strategy does not exist, and KrakenD takes \"always\"; use one of {}",
+            "the strategy is unknown, so KrakenD uses \"always\"; use one of {}",
             names.join(", ")
         );
         notes.error("/static/strategy", message);

@@ -23,7 +23,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
     for name in ["max_size", "max_items"] {
         let number = options.get(name);
         if number.is_some_and(|number| number.as_u64().is_none()) {
-            let message = format!("{name} is no whole number; as written it has no effect");
+            let message = format!("{name} must be a whole number; otherwise it has no effect");
             notes.warn(format!("/{name}"), message);
         }
     }
@@ -31,7 +31,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
         .get("shared")
         .is_some_and(|shared| !shared.is_boolean())
     {
-        let message = "shared must be true or false; as written the backend has a cache of its own";
+        let message = "shared must be true or false; otherwise the backend gets its own cache";
         notes.warn("/shared", message);
     }
 }

@@ -78,7 +78,7 @@ impl<'o> Options<'o> {
         if !options.is_object() {
             notes.error(
                 "",
-                "the limits must be an object; as written nothing is limited",
+                "the limits must be an object; otherwise nothing is limited",
             );
         }
         let map = options.as_object();
@@ -105,7 +105,7 @@ impl<'o> Options<'o> {
         let number = value.as_f64();
         if number.is_none_or(|number| number < 0.0) {
             let message = format!(
-                "{name} must be a number of at least 0 and no text; as written nothing is limited"
+                "{name} must be a number of at least 0, not a string; otherwise nothing is limited"
             );
             self.notes.error(format!("/{name}"), message);
         }
@@ -126,7 +126,7 @@ impl<'o> Options<'o> {
             Ok(every) if !every.is_zero() => every,
             Ok(_) => SECOND,
             Err(why) => {
-                let message = format!("every: {why}; as written the rates are for one second");
+                let message = format!("every: {why}; the rates would apply per second");
                 self.notes.error("/every", message);
                 SECOND
             }

@@ -15,16 +15,25 @@ use super::qos_ratelimit_proxy::capacity_of;
 use super::{Failures, Notes, Place};
 use crate::engine::{Body, NextResponder, Responder, Visit};
 
-/// Clients of an endpoint that are remembered. Beyond that those go first who came only once.
+/// Clients that one limit remembers. Beyond that those go first who came only once.
 const MAX_CLIENTS: usize = 200_000;
 /// KrakenD forgets clients that were quiet for so long.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// What the options ask for.
 #[derive(Debug, Default, PartialEq)]
-struct Limits {
+pub(super) struct Limits {
     all: Option<Rate>,
     each: Option<(Rate, Key, Duration)>,
+}
+
+/// What a client's bucket holds where `client_capacity` is not set.
+#[derive(Clone, Copy)]
+pub(super) enum ClientCapacity {
+    /// The client's rate for one second, and at least 1.
+    Documented,
+    /// The same, but 1 where `max_rate` is below one a second: KrakenD looks at the wrong one of the two rates.
+    AsInKrakendCe,
 }
 
 /// What tells clients apart.
@@ -64,46 +73,60 @@ pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextR
     let mut notes = Notes::default();
     let limits = read(options, &mut notes);
     notes.refused()?;
-    let now = Instant::now();
-    let each = limits.each.map(|(rate, key, forget_after)| Clients {
-        key,
-        rate,
-        forget_after,
-        known: Cache::new(MAX_CLIENTS),
-        hasher: RandomState::new(),
-    });
-    let all = limits.all.map(|rate| (rate, Mutex::new(rate.bucket(now))));
-    match (&all, &each) {
-        (None, None) => Ok(next),
-        _ => Ok(Arc::new(Limit { all, each, next })),
-    }
+    Ok(limits.around(next))
 }
 
 fn read(options: &Value, notes: &mut Notes) -> Limits {
-    let mut options = Options::new(options, notes);
-    let every = options.every().max(Duration::from_secs(1));
-    let all = options.number("max_rate") / every.as_secs_f64();
-    let each = options.number("client_max_rate") / every.as_secs_f64();
-    let capacity = options.number("capacity") as u64;
-    let client_capacity = options.number("client_capacity") as u64;
-    if all <= 0.0 && each <= 0.0 {
-        options.nothing_limited("max_rate or client_max_rate");
+    Limits::read(options, notes, ClientCapacity::AsInKrakendCe)
+}
+
+impl Limits {
+    pub(super) fn read(options: &Value, notes: &mut Notes, default: ClientCapacity) -> Self {
+        let mut options = Options::new(options, notes);
+        let every = options.every().max(Duration::from_secs(1));
+        let all = options.number("max_rate") / every.as_secs_f64();
+        let each = options.number("client_max_rate") / every.as_secs_f64();
+        let capacity = options.number("capacity") as u64;
+        let client_capacity = options.number("client_capacity") as u64;
+        if all <= 0.0 && each <= 0.0 {
+            options.nothing_limited("max_rate or client_max_rate");
+        }
+        let client_capacity = match (client_capacity, default) {
+            (0, ClientCapacity::AsInKrakendCe) if all < 1.0 => 1,
+            (written, _) => capacity_of(written, each),
+        };
+        if each >= 2.0 && options.number("client_capacity") == 0.0 && client_capacity == 1 {
+            let message = "without a max_rate, KrakenD uses a client_capacity of 1 and refuses a client's simultaneous requests; set client_capacity";
+            options.notes.warn("/client_max_rate", message);
+        }
+        let key = (each > 0.0).then(|| read_key(&mut options)).flatten();
+        Limits {
+            all: Rate::new(all, capacity_of(capacity, all)),
+            each: Rate::new(each, client_capacity)
+                .zip(key)
+                .map(|(rate, key)| (rate, key, FORGET_AFTER.max(every.mul_f64(1.25)))),
+        }
     }
-    // KrakenD looks at the wrong one of the two rates here.
-    let client_capacity = match client_capacity {
-        0 if all < 1.0 => 1,
-        written => capacity_of(written, each),
-    };
-    if each >= 2.0 && options.number("client_capacity") == 0.0 && client_capacity == 1 {
-        let message = "without a max_rate KrakenD takes a client_capacity of 1: requests that a client sends at once are refused; set client_capacity";
-        options.notes.warn("/client_max_rate", message);
+
+    pub(super) fn is_by_parameter(&self) -> bool {
+        matches!(self.each, Some((_, Key::Param(_), _)))
     }
-    let key = (each > 0.0).then(|| read_key(&mut options)).flatten();
-    Limits {
-        all: Rate::new(all, capacity_of(capacity, all)),
-        each: Rate::new(each, client_capacity)
-            .zip(key)
-            .map(|(rate, key)| (rate, key, FORGET_AFTER.max(every.mul_f64(1.25)))),
+
+    /// A layer with full buckets, or `next` itself where nothing is limited.
+    pub(super) fn around(self, next: NextResponder) -> NextResponder {
+        let now = Instant::now();
+        let each = self.each.map(|(rate, key, forget_after)| Clients {
+            key,
+            rate,
+            forget_after,
+            known: Cache::new(MAX_CLIENTS),
+            hasher: RandomState::new(),
+        });
+        let all = self.all.map(|rate| (rate, Mutex::new(rate.bucket(now))));
+        match (&all, &each) {
+            (None, None) => next,
+            _ => Arc::new(Limit { all, each, next }),
+        }
     }
 }
 
@@ -114,23 +137,23 @@ fn read_key(options: &mut Options<'_>) -> Option<Key> {
         "ip" if key.is_empty() => return Some(Key::Ip(None)),
         "ip" => match header() {
             Ok(header) => return Some(Key::Ip(Some(header))),
-            Err(_) => ("/key", format!("{key:?} is no name of a header")),
+            Err(_) => ("/key", format!("{key:?} is not a valid header name")),
         },
         "header" => match header() {
             Ok(header) => return Some(Key::Header(header)),
             Err(_) => (
                 "/key",
-                "key must name the header that tells clients apart; as written every request is refused".to_owned(),
+                "key must name the header that identifies clients; otherwise every request is refused".to_owned(),
             ),
         },
         "param" if key.is_empty() => (
             "/key",
-            "key must name the parameter that tells clients apart; as written every request is refused".to_owned(),
+            "key must name the parameter that identifies clients; otherwise every request is refused".to_owned(),
         ),
         "param" => return Some(Key::Param(key)),
         _ => {
             let message =
-                "strategy must be \"ip\", \"header\" or \"param\"; as written no client is limited";
+                "strategy must be \"ip\", \"header\" or \"param\"; otherwise no client is limited";
             options.notes.doubt("/strategy", message);
             return None;
         }
@@ -262,6 +285,13 @@ mod tests {
         let limits = read(&hourly, &mut Notes::default());
         let (_, _, forget_after) = limits.each.expect("a limit");
         assert!(forget_after > 3600 * second, "{forget_after:?}");
+    }
+
+    #[test]
+    fn the_documented_capacity_of_a_client_needs_no_max_rate() {
+        let options = json!({"client_max_rate": 5, "strategy": "ip"});
+        let limits = Limits::read(&options, &mut Notes::default(), ClientCapacity::Documented);
+        assert_eq!(limits.each.map(|(rate, ..)| rate), Rate::new(5.0, 5));
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
 
 pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
     let rules = Rules::read(options, &mut Notes::default());
-    let rules = rules.ok_or("a pattern cannot be read")?;
+    let rules = rules.ok_or("a pattern is invalid")?;
     Ok(Arc::new(BotDetector { rules, next }))
 }
 
@@ -48,13 +48,12 @@ impl Rules {
         if options.number("cache_size") < 0 {
             options.error(
                 "cache_size",
-                "cache_size is below zero, and with it KrakenD lets every bot in; remove it",
+                "cache_size is negative, so KrakenD lets every bot in; remove it",
             );
         }
         let patterns = RegexSet::new(options.texts("patterns"));
         if let Err(error) = &patterns {
-            let message =
-                format!("a pattern cannot be read, and with it KrakenD lets every bot in: {error}");
+            let message = format!("a pattern is invalid, so KrakenD lets every bot in: {error}");
             options.error("patterns", message);
         }
         options.end();

@@ -120,7 +120,7 @@ impl Rules {
                 .and_then(|it| StatusCode::from_u16(it).ok()),
         };
         if status.is_none() {
-            let message = "options_success_status is no status of HTTP; write one such as 204";
+            let message = "options_success_status is not an HTTP status; use a value like 204";
             options.error("options_success_status", message);
         }
         let any_header = headers.is_empty() || headers.iter().any(|name| name == "*");

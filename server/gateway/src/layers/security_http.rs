@@ -82,13 +82,19 @@ impl Rules {
         for name in options.texts("host_proxy_headers") {
             match name.parse::<HeaderName>() {
                 Ok(name) => rules.host_headers.push(name),
-                Err(_) => options.error("host_proxy_headers", format!("{name:?} is no header")),
+                Err(_) => options.error(
+                    "host_proxy_headers",
+                    format!("{name:?} is not a valid header name"),
+                ),
             }
         }
         for (name, value) in options.renames("ssl_proxy_headers") {
             match (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
                 (Ok(name), Ok(value)) => rules.secure_headers.push((name, value)),
-                _ => options.error("ssl_proxy_headers", format!("{name:?} is no header")),
+                _ => options.error(
+                    "ssl_proxy_headers",
+                    format!("{name:?} is not a valid header name"),
+                ),
             }
         }
         let hosts = options.texts("allowed_hosts");
@@ -99,10 +105,7 @@ impl Rules {
                 true => match RegexSet::new(hosts.iter().map(|host| format!("^{host}$"))) {
                     Ok(patterns) => Hosts::Patterns(patterns),
                     Err(error) => {
-                        options.error(
-                            "allowed_hosts",
-                            format!("a pattern cannot be read: {error}"),
-                        );
+                        options.error("allowed_hosts", format!("a pattern is invalid: {error}"));
                         Hosts::Names(Vec::new())
                     }
                 },
@@ -155,7 +158,7 @@ impl Rules {
             match value.parse::<HeaderValue>() {
                 Ok(_) if value.is_empty() => {}
                 Ok(value) => self.headers.push((name, value)),
-                Err(_) => options.error(key, format!("{value:?} cannot stand in a header")),
+                Err(_) => options.error(key, format!("{value:?} is not a valid header value")),
             }
         }
     }

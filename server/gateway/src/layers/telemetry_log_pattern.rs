@@ -201,7 +201,7 @@ fn piece(name: &str, layout: &str) -> Result<Piece, String> {
         "color" => Variable::Color,
         "longfile" | "shortfile" | "longpkg" | "shortpkg" | "longfunc" | "shortfunc"
         | "callpath" => Variable::Unknown,
-        _ => return Err(format!("%{{{name}}} is no variable")),
+        _ => return Err(format!("%{{{name}}} is not a known variable")),
     };
     Ok(Piece::Variable(variable, Width::read(layout)))
 }

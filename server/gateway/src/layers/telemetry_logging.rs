@@ -236,7 +236,7 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
     let mut flag = |name: &str| {
         let value = options.get(name);
         if value.is_some_and(|value| !value.is_boolean()) {
-            let message = format!("{name} must be true or false: KrakenD ends with anything else");
+            let message = format!("{name} must be true or false: KrakenD exits on anything else");
             notes.error(format!("/{name}"), message);
         }
         value.and_then(Value::as_bool) == Some(true)
@@ -257,7 +257,7 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
         Ok(pattern) => pattern,
         Err(why) => {
             let message = format!(
-                "KrakenD crashes at its start: {why}; write one such as \"%{{time:2006/01/02 15:04:05}} %{{level}} %{{message}}\""
+                "KrakenD crashes at startup: {why}; use a value like \"%{{time:2006/01/02 15:04:05}} %{{level}} %{{message}}\""
             );
             notes.error("/custom_format", message);
             return None;
@@ -266,7 +266,7 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
     let Some(level) = Level::read(text("level")) else {
         // Without anybody to write to KrakenD looks at no level.
         if stdout || syslog {
-            let message = "level must be DEBUG, INFO, WARNING, ERROR or CRITICAL; as written KrakenD takes none of these options and logs everything";
+            let message = "level must be DEBUG, INFO, WARNING, ERROR or CRITICAL; otherwise KrakenD ignores all these options and logs everything";
             notes.warn("", message);
             return None;
         }

@@ -64,7 +64,7 @@ fn read(options: &Value, notes: &mut Notes) -> Options {
         None => COLLECTION_TIME,
         Some(Ok(time)) if !time.is_zero() => time,
         Some(_) => {
-            let message = "collection_time must be a duration above zero, such as \"60s\"; without one it is a minute";
+            let message = "collection_time must be a duration above zero, such as \"60s\"; the default is one minute";
             notes.warn("/collection_time", message);
             COLLECTION_TIME
         }

@@ -48,7 +48,7 @@ pub fn check(options: &Options, notes: &mut Notes) {
         let Some(source) = one.get("check_expr").and_then(Options::as_str) else {
             notes.error(
                 format!("/{at}"),
-                "it has no \"check_expr\", which must be text",
+                "it has no \"check_expr\", which must be a string",
             );
             continue;
         };
@@ -60,7 +60,7 @@ pub fn check(options: &Options, notes: &mut Notes) {
         {
             notes.error(
                 pointer,
-                "it mentions no request, answer or token (req_…, resp_…, JWT), so KrakenD never asks it",
+                "it mentions no request, response or token (req_…, resp_…, JWT), so KrakenD never evaluates it",
             );
         }
     }
@@ -80,7 +80,7 @@ fn compiled(source: &str) -> Result<Program, String> {
     let unknown = unknown.find(|name| !VARIABLES.contains(name) && !is_bound(name));
     match unknown {
         Some(name) => Err(format!(
-            "{name:?} is no variable of an expression; there are {}",
+            "{name:?} is not a known variable; use one of {}",
             VARIABLES.join(", ")
         )),
         None => Ok(program),
@@ -121,7 +121,7 @@ impl Checks {
                 }
             }
             let result = program.execute(&context);
-            let line = format_args!("expression #{number} gives {result:?}");
+            let line = format_args!("expression #{number} returned {result:?}");
             match result {
                 Ok(Value::Bool(true)) => self.log.debug(line),
                 _ => self.log.info(line),
@@ -298,8 +298,8 @@ mod tests {
         assert_eq!(found(fine), [""; 0]);
         for (expression, words) in [
             ("req_method ==", "cannot be read"),
-            ("request.method == 'GET'", "is no variable"),
-            ("now != ''", "KrakenD never asks it"),
+            ("request.method == 'GET'", "is not a known variable"),
+            ("now != ''", "KrakenD never evaluates it"),
         ] {
             let found = found(json!([{"check_expr": expression}]));
             assert!(found.len() == 1 && found[0].contains(words), "{found:?}");

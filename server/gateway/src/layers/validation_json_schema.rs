@@ -22,7 +22,7 @@ struct Validation {
 
 pub fn check(schema: &Value, notes: &mut Notes) {
     if let Err(why) = compile(schema) {
-        let message = format!("{why}; correct the schema: as written KrakenD lets every body in");
+        let message = format!("{why}; correct the schema, or KrakenD accepts every body");
         notes.error("", message);
     }
 }

@@ -36,7 +36,7 @@ pub fn certified(
     let pem = std::fs::read(key).map_err(|error| wrong(error.to_string()))?;
     let pem = zeroize::Zeroizing::new(pem);
     let key = PrivateKeyDer::from_pem_slice(&pem);
-    let key = key.map_err(|error| wrong(format!("no private key in PEM is in it: {error}")))?;
+    let key = key.map_err(|error| wrong(format!("it contains no PEM private key: {error}")))?;
     let certified = CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             let certificate = certificate.display();
@@ -55,7 +55,7 @@ pub fn certificates(path: &Path, at: &str) -> Result<Vec<CertificateDer<'static>
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let found = found.map_err(|error| wrong(&error.to_string()))?;
     match found.is_empty() {
-        true => Err(wrong("no certificate in PEM is in it")),
+        true => Err(wrong("it contains no PEM certificate")),
         false => Ok(found),
     }
 }

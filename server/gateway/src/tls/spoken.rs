@@ -112,13 +112,14 @@ impl Spoken {
             versions.retain(|version| *version != Version::Tls12);
         }
         if versions.is_empty() {
-            let reason = "none of these is both safe enough for this gateway and for TLS 1.2; leave the key out, or allow TLS13";
+            let reason =
+                "this gateway supports none of these for TLS 1.2; omit the key, or allow TLS13";
             return Err(TlsError::new(side.at("cipher_suites"), reason));
         }
         let curves = chosen_curves(&curves, side, notes);
         if curves.is_empty() {
             let reason =
-                "this gateway has none of these; it has 23 (P-256), 24 (P-384) and 29 (X25519)";
+                "this gateway supports none of these, only 23 (P-256), 24 (P-384) and 29 (X25519)";
             return Err(TlsError::new(side.at("curve_preferences"), reason));
         }
         Ok(Self {
@@ -177,13 +178,13 @@ fn versions(
         let known = VERSIONS.iter().find(|(known, _)| *known == name);
         if known.is_none() {
             let at = side.at(key);
-            notes.push(format!("{at}: {name:?} is none of TLS12 and TLS13; KrakenD takes TLS13 for it, and so does this gateway"));
+            notes.push(format!("{at}: {name:?} is neither TLS12 nor TLS13; like KrakenD, this gateway treats it as TLS13"));
         }
         known.map_or(Version::Tls13, |(_, version)| *version)
     };
     let (least, most) = (bound("min_version"), bound("max_version"));
     if most == Version::Older {
-        let reason = "this gateway speaks TLS12 and TLS13; older versions are broken";
+        let reason = "this gateway supports TLS12 and TLS13; older versions are insecure";
         return Err(TlsError::new(side.at("max_version"), reason));
     }
     if least > most {
@@ -192,7 +193,9 @@ fn versions(
     }
     if least == Version::Older {
         let (at, others) = (side.at("min_version"), side.others);
-        notes.push(format!("{at}: {others} need TLS 1.2 at least; older versions are broken, and this gateway does not speak them"));
+        notes.push(format!(
+            "{at}: {others} need TLS 1.2 or newer; older versions are insecure and not supported"
+        ));
     }
     let spoken = [Version::Tls12, Version::Tls13].into_iter();
     Ok(spoken.filter(|it| (least..=most).contains(it)).collect())
@@ -217,7 +220,7 @@ fn cipher_suites(wanted: &[u16], side: Side, notes: &mut Vec<String>) -> Vec<Cip
         let name = known.map_or("cipher suite", |(_, name)| name);
         let (at, others) = (side.at("cipher_suites"), side.others);
         notes.push(format!(
-            "{at}: this gateway has no {name} ({number}); {others} that have nothing better are refused"
+            "{at}: this gateway does not support {name} ({number}); {others} that offer nothing better are refused"
         ));
     }
     known
@@ -233,7 +236,9 @@ fn chosen_curves(wanted: &[u16], side: Side, notes: &mut Vec<String>) -> Vec<Nam
     for curve in unknown {
         let number = u16::from(curve);
         let at = side.at("curve_preferences");
-        notes.push(format!("{at}: this gateway has no {curve:?} ({number})"));
+        notes.push(format!(
+            "{at}: this gateway does not support {curve:?} ({number})"
+        ));
     }
     known
 }
@@ -272,7 +277,7 @@ fn numbers(section: &Map<String, Value>, side: Side, key: &str) -> Result<Vec<u1
     };
     let listed = listed.iter().map(|value| {
         let found = number(value).filter(|it| (0.0..65_536.0).contains(it));
-        let wrong = || TlsError::new(side.at(key), format!("{value} is no number of one"));
+        let wrong = || TlsError::new(side.at(key), format!("{value} is not a valid ID"));
         found.map(|it| it as u16).ok_or_else(wrong)
     });
     listed.collect()

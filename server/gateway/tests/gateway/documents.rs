@@ -22,7 +22,7 @@ use Answer::{Refused, Taken, Warned};
 
 const COMMENTS: Answer = Refused("comments are not JSON");
 const EDITION: &str = "of the Enterprise edition";
-const PORT: Answer = Refused("a variable that nobody has filled in: `$PORT`");
+const PORT: Answer = Refused("an unsubstituted variable: `$PORT`");
 
 /// A file, the answer of a fleet of KrakenDs, and that of a fleet of embedded gateways.
 const CASES: [(&str, Answer, Answer); 23] = [
@@ -46,12 +46,12 @@ const CASES: [(&str, Answer, Answer); 23] = [
     ),
     (
         "near-miss-cors.json",
-        Warned("as written nothing is checked; did you mean \"security/cors\"?"),
+        Warned("so nothing is checked; did you mean \"security/cors\"?"),
         Warned("did you mean \"security/cors\"?"),
     ),
     (
         "near-miss-token-check.json",
-        Warned("as written nothing is checked; did you mean \"auth/validator\"?"),
+        Warned("so nothing is checked; did you mean \"auth/validator\"?"),
         Refused("did you mean \"auth/validator\"?"),
     ),
     (
@@ -66,26 +66,26 @@ const CASES: [(&str, Answer, Answer); 23] = [
     ),
     (
         "old-name-allow.json",
-        Warned("is called \"allow\" since version 3"),
-        Refused("is called \"allow\" since version 3"),
+        Warned("was renamed to \"allow\" in version 3"),
+        Refused("was renamed to \"allow\" in version 3"),
     ),
     (
         "old-name-headers.json",
-        Warned("is called \"input_headers\" since version 3"),
-        Warned("is called \"input_headers\" since version 3"),
+        Warned("was renamed to \"input_headers\" in version 3"),
+        Warned("was renamed to \"input_headers\" in version 3"),
     ),
     (
         "old-name-query.json",
-        Warned("is called \"input_query_strings\" since version 3"),
-        Warned("is called \"input_query_strings\" since version 3"),
+        Warned("was renamed to \"input_query_strings\" in version 3"),
+        Warned("was renamed to \"input_query_strings\" in version 3"),
     ),
     ("parameter-in-file-name.json", Taken, Taken),
     ("port-as-text.json", Taken, Taken),
     ("tls.json", Taken, Taken),
     (
         "variable-host.json",
-        Warned("a variable that nobody has filled in: `$B_HOST`"),
-        Warned("a variable that nobody has filled in: `$B_HOST`"),
+        Warned("an unsubstituted variable: `$B_HOST`"),
+        Warned("an unsubstituted variable: `$B_HOST`"),
     ),
     ("variable-port.json", PORT, PORT),
     ("version-as-text.json", Taken, Taken),

@@ -1,4 +1,4 @@
-//! Who may call how often: the limits of endpoints, clients and backends, and the circuit breaker.
+//! Who may call how often: the limits of the service, endpoints, clients and backends, and the circuit breaker.
 
 use hyper::Request;
 
@@ -69,6 +69,50 @@ async fn each_client_has_a_rate_of_its_own() {
         let answer = send(&client, request).await;
         assert_eq!(answer.status, status, "{path} {header}: {value}");
         assert_eq!(answer.body.is_empty(), status == 429, "{path}");
+    }
+}
+
+/// A gateway with `/a` and `/b` under these limits of the service.
+fn limited_service(backend: &Backend, options: &str) -> Gateway {
+    let gateway = Gateway::unconfigured();
+    let limit = format!(r#""qos/ratelimit/service": {{{options}}}"#);
+    let endpoints = [endpoint("/a", "", ""), endpoint("/b", "", "")];
+    gateway.apply_service(backend, &limit, &endpoints.join(","));
+    gateway
+}
+
+#[tokio::test]
+async fn all_endpoints_share_the_rate_of_the_service_and_health_is_not_limited() {
+    let backend = Backend::start().await;
+    let gateway = limited_service(&backend, TWO);
+    for (path, status) in [
+        ("/__health", 200),
+        ("/a", 200),
+        ("/b", 200),
+        ("/a", 503),
+        ("/b", 503),
+        ("/__health", 200),
+    ] {
+        assert_eq!(gateway.get(path).await.status, status, "{path}");
+    }
+    assert_eq!(backend.asked(), 2);
+}
+
+#[tokio::test]
+async fn a_client_has_one_rate_for_the_whole_service() {
+    let backend = Backend::start().await;
+    let each = r#""client_max_rate": 1, "strategy": "header", "key": "X-Client""#;
+    let gateway = limited_service(&backend, &format!("{TWO}, {each}"));
+    let client = client();
+    for (path, name, status) in [
+        ("/a", "ann", 200),
+        ("/b", "ann", 429),
+        // Her refused request took none of the service's two tokens.
+        ("/b", "bob", 200),
+        ("/a", "cy", 503),
+    ] {
+        let request = Request::get(gateway.url(path)).header("x-client", name);
+        assert_eq!(send(&client, request).await.status, status, "{path} {name}");
     }
 }
 

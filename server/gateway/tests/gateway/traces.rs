@@ -154,7 +154,7 @@ async fn a_collector_that_is_away_costs_one_line_in_the_log_and_no_request() {
     let _guard = tracing::subscriber::set_default(subscriber);
     let told = || {
         let text = String::from_utf8(written.0.lock().unwrap().clone()).unwrap();
-        text.matches("does not take everything").count()
+        text.matches("is not accepting all data").count()
     };
     // Nobody answers there: connections wait for ever.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -349,9 +349,9 @@ fn what_is_no_json_and_no_host_says_what_to_do() {
         ("\u{feff}{}", "byte order mark"),
         (template, "let KrakenD render it"),
         ("{\"version\": 3,}", "correct it here or just before"),
-        (host("http://a:8").as_str(), "a port of one digit"),
-        (host("a:8/").as_str(), "a port of one digit"),
-        (host("http://a b").as_str(), "is no address"),
+        (host("http://a:8").as_str(), "a one-digit port"),
+        (host("a:8/").as_str(), "a one-digit port"),
+        (host("http://a b").as_str(), "is not a valid address"),
     ] {
         assert!(told(document).contains(words), "{}", told(document));
     }

@@ -170,7 +170,7 @@ impl<B: Sent> Line<B> {
                     None => *seen = 0,
                 }
             } else if self.read.len() > MAX_HEAD_BYTES {
-                return Poll::Ready(Err(io::Error::other("the head of its answer has no end")));
+                return Poll::Ready(Err(io::Error::other("its response headers never end")));
             } else if ready!(http1::fill(
                 &mut self.stream,
                 &mut self.read,

@@ -45,7 +45,7 @@ pub enum ExchangeError {
     #[error("the connection broke")]
     Broken(#[source] io::Error),
     /// It lacks a scheme or a host, or has one that leads nowhere.
-    #[error("{0} is no address")]
+    #[error("{0} is not a valid address")]
     NoAddress(Uri),
 }
 

@@ -56,7 +56,7 @@ impl Verifier {
         for path in tls.iter().flat_map(|tls| &tls.ca_certs) {
             match certificates(path, "client_tls.ca_certs") {
                 Ok(found) => listed.extend(found),
-                Err(error) => tracing::error!("{error}; it is trusted by no call to a backend"),
+                Err(error) => tracing::error!("{error}; backend requests will not trust it"),
             }
         }
         let takes_all = tls.is_some_and(|tls| tls.allow_insecure);
@@ -104,7 +104,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if !self.pins.is_empty() && !pins::are_met(&self.pins, shown, intermediates) {
-            let why = "no public key of the server is one of jwk_fingerprints";
+            let why = "none of the server's public keys matches jwk_fingerprints";
             return Err(Error::General(why.to_owned()));
         }
         if self.takes_all || self.is_listed(shown, name, now) {
@@ -154,7 +154,9 @@ impl Identities {
             let certificate = (&**certificate, &*at("certificate"));
             match certified(certificate, (key, &at("private_key")), provider) {
                 Ok(pair) => own.push(pair),
-                Err(error) => tracing::error!("{error}; backends are not shown this certificate"),
+                Err(error) => {
+                    tracing::error!("{error}; this certificate will not be sent to backends")
+                }
             }
         }
         Identities(own)

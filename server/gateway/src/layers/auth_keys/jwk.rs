@@ -31,7 +31,7 @@ pub struct Jwk {
 pub fn bytes(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
     let text = member.as_deref().filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| format!("the key has no {name:?}"))?;
-    decode(text).ok_or_else(|| format!("{name:?} of the key is no base64url"))
+    decode(text).ok_or_else(|| format!("{name:?} of the key is not valid base64url"))
 }
 
 /// The same for a number, without leading zeros.
@@ -47,7 +47,7 @@ impl Jwk {
         let (x, y) = (bytes(&self.x, "x")?, bytes(&self.y, "y")?);
         if x.len() != coordinate_bytes || y.len() != coordinate_bytes {
             return Err(format!(
-                "x and y of a key on {} have {coordinate_bytes} bytes each",
+                "x and y of a key on {} must have {coordinate_bytes} bytes each",
                 self.crv
             ));
         }

@@ -27,7 +27,7 @@ pub fn read<O: DeserializeOwned + Default>(
         }
     }
     serde_json::from_value(Value::Object(members)).unwrap_or_else(|error| {
-        notes.error("", format!("KrakenD does not take these options: {error}"));
+        notes.error("", format!("KrakenD rejects these options: {error}"));
         O::default()
     })
 }

@@ -26,7 +26,7 @@ impl FileKey {
         let scheme = scheme.to_lowercase();
         if SERVICES.contains(&scheme.as_str()) {
             let message = format!(
-                "the embedded gateway does not ask {scheme}:// for keys; run a real KrakenD for this"
+                "the embedded gateway cannot get keys from {scheme}://; run a real KrakenD for this"
             );
             notes.lacks("/secret_url", message);
             return None;
@@ -34,7 +34,7 @@ impl FileKey {
         let key = BASE64_URL_SAFE.decode(key).ok();
         let key: Option<[u8; 32]> = key.and_then(|key| key.try_into().ok());
         let Some(key) = key.filter(|_| scheme == "base64key") else {
-            let message = "KrakenD cannot open the keys with this; write base64key:// and the 32 bytes of your secret in base64url, with = at their end";
+            let message = "KrakenD cannot decrypt the keys with this; use base64key:// followed by your 32-byte secret in padded base64url";
             notes.error("/secret_url", message);
             return None;
         };
@@ -45,7 +45,7 @@ impl FileKey {
             vault.decrypt(Nonce::from_slice(nonce), sealed).ok()
         });
         let Some(password) = password else {
-            let message = "the secret in secret_url does not open this key, and KrakenD does not start with it; encrypt the key with that secret, and write it in base64";
+            let message = "the secret in secret_url does not decrypt this key, so KrakenD does not start; encrypt the key with that secret, and write it in base64";
             notes.error("/cypher_key", message);
             return None;
         };

@@ -84,14 +84,14 @@ impl KeySet {
             keys: Vec<Value>,
         }
         let written: Written =
-            serde_json::from_slice(text).map_err(|error| format!("no set of keys: {error}"))?;
+            serde_json::from_slice(text).map_err(|error| format!("an invalid key set: {error}"))?;
         let keys = written.keys.into_iter().filter_map(|mut key| {
             key.as_object_mut()?.retain(|_, member| !member.is_null());
             let jwk: Jwk = serde_json::from_value(key).ok()?;
             let verifying = VerifyingKey::new(&jwk);
             if let Err(why) = &verifying {
                 log.debug(format_args!(
-                    "the key {:?} verifies nothing: {why}",
+                    "the key {:?} cannot verify signatures: {why}",
                     jwk.kid
                 ));
             }

@@ -43,7 +43,7 @@ impl SigningKey {
                 Ok(Self::Ed25519(Box::new(pair.map_err(|error| bad(&error))?)))
             }
             (kind, curve, algorithm) => Err(format!(
-                "a key of the kind {kind:?} {curve:?} does not sign with {}",
+                "a key of type {kind:?} {curve:?} cannot sign with {}",
                 algorithm.name()
             )),
         }

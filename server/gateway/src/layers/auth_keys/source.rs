@@ -65,7 +65,7 @@ impl KeyOptions {
             notes.doubt("/jwk_url", message);
         } else if !is_local && self.uri().is_err() {
             let message = format!(
-                "jwk_url {:?} is no address of keys, so every request would get 401; write one such as https://id.example.com/jwks.json",
+                "jwk_url {:?} is not a valid URL, so every request would get 401; use a value like https://id.example.com/jwks.json",
                 self.jwk_url
             );
             notes.doubt("/jwk_url", message);
@@ -75,13 +75,14 @@ impl KeyOptions {
             notes.error("/cache", message);
         }
         if !self.pins(notes).is_empty() && (is_local || !self.jwk_url.starts_with("https://")) {
-            let message = "KrakenD looks at fingerprints only where jwk_url begins with https://";
+            let message = "KrakenD checks fingerprints only if jwk_url begins with https://";
             notes.doubt("/jwk_fingerprints", message);
         }
         match is_local {
             true => drop(self.file_key(notes)),
             false if !self.secret_url.is_empty() => {
-                let message = "only a file of keys is ever encrypted: without jwk_local_path KrakenD does not look at it";
+                let message =
+                    "KrakenD ignores this without jwk_local_path: only key files can be encrypted";
                 notes.warn("/secret_url", message);
             }
             false => {}
@@ -98,7 +99,7 @@ impl KeyOptions {
                 continue;
             };
             if bytes.len() != 32 {
-                let message = "no server has this public key: a fingerprint is its SHA-256 in base64url, and that has 44 letters";
+                let message = "this can match no public key: a fingerprint is a SHA-256 in base64url, 44 characters long";
                 notes.doubt(pointer, message);
             }
             pins.push(bytes);
@@ -113,11 +114,14 @@ impl KeyOptions {
     }
 
     fn uri(&self) -> Result<Uri, String> {
-        let uri: Uri = self.jwk_url.parse().map_err(|_| "jwk_url is no address")?;
+        let uri: Uri = self
+            .jwk_url
+            .parse()
+            .map_err(|_| "jwk_url is not a valid URL")?;
         let is_web = matches!(uri.scheme_str(), Some("http" | "https"));
         match is_web && uri.host().is_some_and(|host| !host.is_empty()) {
             true => Ok(uri),
-            false => Err("jwk_url is no address".to_owned()),
+            false => Err("jwk_url is not a valid URL".to_owned()),
         }
     }
 
@@ -153,7 +157,7 @@ impl KeyOptions {
             let why = || format!("{path} was not encrypted with the key in cypher_key");
             text = key.open(text).ok_or_else(why)?;
         }
-        let set = KeySet::read(&text, &log).map_err(|why| format!("{path} holds {why}"))?;
+        let set = KeySet::read(&text, &log).map_err(|why| format!("{path} contains {why}"))?;
         Ok(KeySource::Local(Arc::new(set)))
     }
 }

@@ -21,7 +21,7 @@ impl VerifyingKey {
     /// Private keys verify nothing, as with KrakenD: whoever hands them out should notice.
     pub fn new(jwk: &Jwk) -> Result<Self, String> {
         if jwk.d.is_some() {
-            return Err("the key is a private one".to_owned());
+            return Err("the key is a private key".to_owned());
         }
         match (jwk.kty.as_str(), jwk.crv.as_str()) {
             ("oct", _) => Ok(Self::Secret(Zeroizing::new(bytes(&jwk.k, "k")?))),
@@ -37,7 +37,7 @@ impl VerifyingKey {
                 Ok(Self::P521(Box::new(key)))
             }
             ("OKP", "Ed25519") => Ok(Self::Ed25519(bytes(&jwk.x, "x")?)),
-            (kind, curve) => Err(format!("keys of the kind {kind:?} {curve:?} are unknown")),
+            (kind, curve) => Err(format!("unknown key type {kind:?} {curve:?}")),
         }
     }
 

@@ -172,7 +172,7 @@ fn read(path: &Path, each: &mut dyn FnMut(u64, Revoked<'_>) -> io::Result<()>) -
         return Ok(());
     }
     if first != FIRST_LINE {
-        let message = format!("{} is no file of revoked tokens", path.display());
+        let message = format!("{} is not a file of revoked tokens", path.display());
         return Err(io::Error::new(ErrorKind::InvalidData, message));
     }
     let mut head = Vec::with_capacity(HEAD);
@@ -201,7 +201,7 @@ fn read(path: &Path, each: &mut dyn FnMut(u64, Revoked<'_>) -> io::Result<()>) -
     if !head.is_empty() {
         tracing::error!(
             file = %path.display(),
-            "a revocation in the file is damaged, and what follows it is lost: revoke again whatever was revoked last"
+            "a revocation in the file is damaged, and the later ones are lost: repeat the most recent revocations"
         );
     }
     Ok(())

@@ -15,7 +15,7 @@ pub type Parts = [Vec<u8>; 3];
 
 /// Reads a filter, which must be of this size.
 pub fn read(packed: &[u8], size: &Size) -> Result<Parts, &'static str> {
-    const BROKEN: &str = "this is no filter of KrakenD's";
+    const BROKEN: &str = "this is not a KrakenD filter";
     let limit = 3 * (size.bits / 8) + MAX_REST;
     let mut stream = Vec::new();
     let unpacked = GzDecoder::new(packed).take(limit).read_to_end(&mut stream);
@@ -37,7 +37,7 @@ pub fn read(packed: &[u8], size: &Size) -> Result<Parts, &'static str> {
     }
 }
 
-const OTHER: &str = "the filter is not like that of auth/revoker";
+const OTHER: &str = "the filter does not match that of auth/revoker";
 
 struct Part {
     bits: Vec<u8>,

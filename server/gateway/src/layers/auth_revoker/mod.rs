@@ -58,7 +58,7 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Size, Vec<String>
         ttl,
     );
     if size.is_none() {
-        let message = "KrakenD does not start with such a filter; write how many tokens it holds (\"N\": 10000000), the share of mistakes (\"P\": 0.0000001) and a \"TTL\" in seconds";
+        let message = "KrakenD does not start with this filter; set the number of tokens (\"N\": 10000000), the false-positive rate (\"P\": 0.0000001) and a \"TTL\" in seconds";
         notes.error("", message);
     }
     if hashing.is_none() {
@@ -67,18 +67,19 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Size, Vec<String>
             name => format!("with the hash_name {name:?}"),
         };
         let message = format!(
-            "KrakenD crashes at its start {missing}; write \"hash_name\": \"optimal\", or \"default\""
+            "KrakenD crashes at startup {missing}; write \"hash_name\": \"optimal\", or \"default\""
         );
         notes.error("/hash_name", message);
     }
     if written.token_keys.is_empty() {
-        let message = "without token_keys no token is ever taken for a revoked one; name claims such as \"jti\"";
+        let message =
+            "without token_keys no token ever counts as revoked; name claims such as \"jti\"";
         notes.error("/token_keys", message);
     }
     if written.port == 0 {
         notes.error(
             "/port",
-            "without a port nobody can revoke tokens; write one such as 1234",
+            "without a port tokens cannot be revoked; set one, for example 1234",
         );
     }
     Some((size?, written.token_keys))
@@ -128,7 +129,7 @@ pub enum RevokeError {
     #[error("{0}; send single tokens, or a filter with the same N, P and hash_name")]
     OtherFilter(&'static str),
     /// Revoked until the process ends, and perhaps longer.
-    #[error("revoked until the gateway restarts, because it cannot be kept: {0}; revoke again")]
+    #[error("revoked only until the gateway restarts, because saving failed: {0}; revoke again")]
     NotKept(#[from] io::Error),
 }
 
@@ -158,7 +159,7 @@ impl Revocations {
         let now = Instant::now();
         let filter = Arc::new(Filter::new(size, alive, now));
         if let Err(error) = self.tell(&filter, now) {
-            tracing::error!(%error, "auth/revoker does not know what was revoked before, and forgets at a restart what is revoked now: its file cannot be used");
+            tracing::error!(%error, "auth/revoker cannot use its file: earlier revocations are missing, and new ones will be lost on restart");
         }
         filters.push(Arc::downgrade(&filter));
         filter

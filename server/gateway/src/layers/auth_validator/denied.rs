@@ -9,9 +9,9 @@ use crate::engine::Body;
 pub enum Denied {
     #[error("there is no token")]
     NoToken,
-    #[error("it is no token of three parts in base64url")]
+    #[error("it is not a token of three base64url parts")]
     Malformed,
-    #[error("a part of it is no good JSON: {0}")]
+    #[error("one of its parts is not valid JSON: {0}")]
     Json(serde_json::Error),
     #[error("it uses an extension that the gateway does not know")]
     Extension,
@@ -21,25 +21,25 @@ pub enum Denied {
     NoKey(String),
     #[error("its signature is wrong")]
     Signature,
-    #[error("its claim {0:?} has another type than it must")]
+    #[error("its claim {0:?} has the wrong type")]
     ClaimType(&'static str),
-    #[error("it is by another issuer")]
+    #[error("it has the wrong issuer")]
     Issuer,
-    #[error("it is for another audience")]
+    #[error("it has the wrong audience")]
     Audience,
-    #[error("it does not count yet, or was issued in the future")]
+    #[error("it is not valid yet, or was issued in the future")]
     TooEarly,
     #[error("it has expired")]
     Expired,
     #[error("it has been revoked")]
     Revoked,
-    #[error("an expression of validation/cel does not let it pass")]
+    #[error("a validation/cel expression rejects it")]
     Expression,
-    #[error("its claim {0:?} does not fit into a header")]
+    #[error("its claim {0:?} is not a valid header value")]
     NoHeader(String),
-    #[error("it has none of the roles")]
+    #[error("it has none of the required roles")]
     Role,
-    #[error("it does not have the scopes")]
+    #[error("it lacks the required scopes")]
     Scope,
 }
 

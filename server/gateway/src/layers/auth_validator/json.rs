@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 pub fn object(text: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
     match serde_json::from_slice(text)? {
         Once(Value::Object(members)) => Ok(members),
-        Once(_) => Err(serde_json::Error::custom("it is no object")),
+        Once(_) => Err(serde_json::Error::custom("it is not an object")),
     }
 }
 
@@ -74,7 +74,7 @@ impl<'de> Visitor<'de> for OnceVisitor {
         let mut read = Map::new();
         while let Some((name, Once(value))) = members.next_entry::<String, _>()? {
             if read.contains_key(&name) {
-                return Err(A::Error::custom(format_args!("{name:?} comes twice")));
+                return Err(A::Error::custom(format_args!("{name:?} appears twice")));
             }
             read.insert(name, value);
         }

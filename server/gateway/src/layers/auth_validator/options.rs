@@ -120,7 +120,7 @@ impl Settings {
 fn read_key_name(strategy: &str, notes: &mut Notes) -> KeyName {
     let found = KeyName::ALL.iter().find(|(name, _)| *name == strategy);
     if found.is_none() && !strategy.is_empty() {
-        let message = format!("KrakenD takes the key_identify_strategy {strategy:?} for \"kid\"");
+        let message = format!("KrakenD treats the key_identify_strategy {strategy:?} as \"kid\"");
         notes.warn("/key_identify_strategy", message);
     }
     found.map(|(_, by)| *by).unwrap_or_default()
@@ -131,7 +131,8 @@ fn read_header(name: &str, notes: &mut Notes) -> HeaderName {
         return header::AUTHORIZATION;
     }
     HeaderName::from_bytes(name.as_bytes()).unwrap_or_else(|_| {
-        let message = format!("{name:?} is no name of a header, so nobody could get in");
+        let message =
+            format!("{name:?} is not a valid header name, so every request would be refused");
         notes.error("/auth_header_name", message);
         header::AUTHORIZATION
     })
@@ -146,7 +147,7 @@ fn read_roles(written: &Written, notes: &mut Notes) -> Option<Wanted> {
     let is_nested = key.contains('.') && !key.starts_with("http");
     if is_nested && !written.roles_key_is_nested && !names.is_empty() {
         let message = format!(
-            "KrakenD looks for one claim with the name {key:?}; add \"roles_key_is_nested\": true if there is an object for each dot"
+            "KrakenD looks for one claim with the name {key:?}; add \"roles_key_is_nested\": true if the dots mean nested objects"
         );
         notes.warn("/roles_key", message);
     }
@@ -167,7 +168,7 @@ fn read_scopes(written: &Written, notes: &mut Notes) -> Option<Wanted> {
     }
     if !["", "any", "all"].contains(&written.scopes_matcher.as_str()) {
         let message = format!(
-            "KrakenD takes the scopes_matcher {:?} for \"any\"; write \"any\" or \"all\"",
+            "KrakenD treats the scopes_matcher {:?} as \"any\"; write \"any\" or \"all\"",
             written.scopes_matcher
         );
         notes.error("/scopes_matcher", message);
@@ -186,7 +187,7 @@ fn read_propagation(written: &[Vec<String>], notes: &mut Notes) -> Vec<(ClaimPat
             _ => None,
         };
         let (Some(header), Some(claim)) = (header, pair.first()) else {
-            let message = "a claim and a header are needed; otherwise a client's own header would pass: write such as [\"sub\", \"x-user\"]";
+            let message = "each entry needs a claim and a header, or a client's own header would get through; for example [\"sub\", \"x-user\"]";
             notes.error(format!("/propagate_claims/{at}"), message);
             continue;
         };

@@ -225,7 +225,7 @@ fn options_that_do_not_do_what_was_meant_are_told() {
         ),
         (
             json!({"jwk_url": "$JWKS", "disable_jwk_security": true}),
-            "is no address of keys",
+            "is not a valid URL",
         ),
         (
             json!({"jwk_local_path": "keys.json", "cache": true}),
@@ -235,7 +235,7 @@ fn options_that_do_not_do_what_was_meant_are_told() {
             json!({"jwk_fingerprints": ["AB:CD"]}),
             "SHA-256 of a public key",
         ),
-        (json!({"jwk_fingerprints": ["AAAA"]}), "44 letters"),
+        (json!({"jwk_fingerprints": ["AAAA"]}), "44 characters"),
         (
             json!({"jwk_url": "http://id.example.com/keys", "disable_jwk_security": true, "jwk_fingerprints": [format!("{}=", "A".repeat(43))]}),
             "begins with https://",
@@ -245,10 +245,7 @@ fn options_that_do_not_do_what_was_meant_are_told() {
             "run a real KrakenD for this",
         ),
         (json!({"audiance": ["a"]}), "did you mean \"audience\"?"),
-        (
-            json!({"audience": "a"}),
-            "KrakenD does not take these options",
-        ),
+        (json!({"audience": "a"}), "KrakenD rejects these options"),
         (json!({"scopes": ["a"]}), "without a scopes_key"),
         (
             json!({"scopes": ["a"], "scopes_key": "s", "scopes_matcher": "every"}),
@@ -256,13 +253,16 @@ fn options_that_do_not_do_what_was_meant_are_told() {
         ),
         (
             json!({"propagate_claims": [["sub"]]}),
-            "a client's own header would pass",
+            "a client's own header would get through",
         ),
         (
             json!({"propagate_claims": [["sub", "x y"]]}),
-            "a client's own header would pass",
+            "a client's own header would get through",
         ),
-        (json!({"auth_header_name": "a b"}), "no name of a header"),
+        (
+            json!({"auth_header_name": "a b"}),
+            "not a valid header name",
+        ),
     ] {
         let told = told(options.clone());
         assert!(

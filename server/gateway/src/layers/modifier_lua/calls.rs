@@ -38,13 +38,13 @@ fn call(lua: &Lua, args: Args) -> mlua::Result<LuaAnswer> {
         return Err(raise(lua, "need 1, 3 or 4 arguments"));
     }
     let url = Uri::try_from(text(lua, &args, 0)?);
-    let url = url.map_err(|error| raise(lua, &format!("this is no URL: {error}")))?;
+    let url = url.map_err(|error| raise(lua, &format!("invalid URL: {error}")))?;
     let mut headers = HeaderMap::new();
     let (method, body) = match args.len() {
         1 => (Method::GET, ClientBody::Empty),
         _ => {
             let method = Method::from_bytes(&text(lua, &args, 1)?);
-            let method = method.map_err(|_| raise(lua, "this is no HTTP method"))?;
+            let method = method.map_err(|_| raise(lua, "this is not an HTTP method"))?;
             if let Some(Value::Table(given)) = args.get(3) {
                 headers = given_headers(lua, given)?;
             }
@@ -57,11 +57,11 @@ fn call(lua: &Lua, args: Args) -> mlua::Result<LuaAnswer> {
     }
     let run = &mut *Run::of(lua)?;
     if run.called.len() == MAX_CALLS {
-        return Err(raise(lua, "the script calls too often"));
+        return Err(raise(lua, "the script makes too many requests"));
     }
     let answer = exchange(&run.client, method, url, headers, body);
     let answer = run.runtime.block_on(timeout_at(run.deadline, answer));
-    let answer = answer.map_err(|_| raise(lua, "no answer in time"))?;
+    let answer = answer.map_err(|_| raise(lua, "timed out"))?;
     let answer = answer.map_err(|error| raise(lua, &error.to_string()))?;
     let (parts, body) = answer.into_parts();
     run.called.push(Called {
@@ -132,7 +132,7 @@ impl UserData for LuaAnswer {
             if let Some(body) = called.body.take() {
                 let body = Limited::new(body, MAX_READ_BYTES).collect();
                 let read = runtime.block_on(timeout_at(deadline, body));
-                let read = read.map_err(|_| raise(lua, "no answer in time"))?;
+                let read = read.map_err(|_| raise(lua, "timed out"))?;
                 let read = read.map_err(|error| raise(lua, &error.to_string()))?;
                 called.read = read.to_bytes();
             }

@@ -72,7 +72,7 @@ fn header(lua: &Lua, args: &[Value]) -> mlua::Result<HeaderName> {
         return Err(raise(lua, "need arguments"));
     }
     let name = name(lua, args, 0)?;
-    let invalid = |_| raise(lua, &format!("{name:?} is no name of a header"));
+    let invalid = |_| raise(lua, &format!("{name:?} is not a valid header name"));
     HeaderName::from_bytes(name.as_bytes()).map_err(invalid)
 }
 

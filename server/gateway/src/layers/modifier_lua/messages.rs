@@ -148,7 +148,7 @@ impl UserData for LuaContext {
                 return string(lua, host.or(authority).unwrap_or_default());
             }
             let host = HeaderValue::from_bytes(&text(lua, &args, 0)?);
-            let host = host.map_err(|_| raise(lua, "this is no host"))?;
+            let host = host.map_err(|_| raise(lua, "invalid host"))?;
             parts.headers.insert(HOST, host);
             Ok(Value::Nil)
         });
@@ -164,7 +164,7 @@ impl UserData for LuaContext {
             let value = escape::text_of(text(lua, &args, 1)?);
             url_query::set(&mut query, name, value);
             let changed = url_query::with(uri, &url_query::encoded(&query));
-            *uri = changed.ok_or_else(|| raise(lua, "this is no query"))?;
+            *uri = changed.ok_or_else(|| raise(lua, "invalid query"))?;
             Ok(Value::Nil)
         });
         methods.add_method("params", |lua, _, args: Args| {
@@ -267,13 +267,13 @@ fn method(lua: &Lua, method: &mut Method, args: &[Value]) -> mlua::Result<Value>
         return string(lua, method.as_str());
     }
     let given = Method::from_bytes(&text(lua, args, 0)?);
-    *method = given.map_err(|_| raise(lua, "this is no HTTP method"))?;
+    *method = given.map_err(|_| raise(lua, "this is not an HTTP method"))?;
     Ok(Value::Nil)
 }
 
 fn address(lua: &Lua, args: &[Value]) -> mlua::Result<Uri> {
     let url = Uri::try_from(text(lua, args, 0)?);
-    url.map_err(|error| raise(lua, &format!("this is no URL: {error}")))
+    url.map_err(|error| raise(lua, &format!("invalid URL: {error}")))
 }
 
 fn params(

@@ -45,7 +45,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
             "sources" | "md5" => continue,
             _ if name.starts_with(['@', '$', '_', '#']) => continue,
             _ => {
-                notes.warn(pointer, format!("{name:?} is no option of a script"));
+                notes.warn(pointer, format!("{name:?} is not a script option"));
                 continue;
             }
         };
@@ -56,7 +56,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
         if let Some(Err(problem)) = code.map(super::state::compiles) {
             notes.error(
                 format!("/{name}"),
-                format!("the script is no Lua: {problem}"),
+                format!("the script is not valid Lua: {problem}"),
             );
         }
     }

@@ -46,7 +46,7 @@ impl Run {
     /// The exchange that a state works on.
     pub fn of(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, Run>> {
         let run = lua.app_data_mut::<Run>();
-        run.ok_or_else(|| raise(lua, "the exchange is over"))
+        run.ok_or_else(|| raise(lua, "the request has ended"))
     }
 }
 

@@ -92,7 +92,7 @@ impl Script {
 
 /// The script's thread gave nothing back.
 pub fn lost() -> CallError {
-    broken("the script broke off".to_owned())
+    broken("the script was aborted".to_owned())
 }
 
 fn broken(why: String) -> CallError {

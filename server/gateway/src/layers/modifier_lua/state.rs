@@ -76,7 +76,7 @@ impl State {
                 return Ok(None);
             }
             let compiled = compile(&lua, code).map(Some);
-            compiled.map_err(|error| format!("{name} is no Lua: {}", failure::text(&error)))
+            compiled.map_err(|error| format!("{name} is not valid Lua: {}", failure::text(&error)))
         };
         let (pre, post) = (part("pre", &options.pre)?, part("post", &options.post)?);
         let sources = part("the text of the sources", &options.source()?)?;
@@ -150,7 +150,7 @@ fn is_over(lua: &Lua) -> bool {
 }
 
 fn too_long() -> Error {
-    Error::runtime("the script takes longer than its endpoint may")
+    Error::runtime("the script exceeded its endpoint's timeout")
 }
 
 /// Puts in what scripts find, and gives what makes new globals.

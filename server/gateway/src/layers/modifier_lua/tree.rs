@@ -36,7 +36,7 @@ pub struct List {
 pub enum TreeError {
     #[error("the script's data is too large")]
     TooLarge,
-    #[error("the script's data holds itself, or is nested too deeply")]
+    #[error("the script's data is circular, or is nested too deeply")]
     TooDeep,
 }
 

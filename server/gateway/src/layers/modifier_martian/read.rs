@@ -107,7 +107,8 @@ impl Options<'_> {
             "body.Modifier" => {
                 let text = self.text("body")?;
                 let body = BASE64_STANDARD.decode(text);
-                let body = body.map_err(|_| format!("the body of {:?} is no base64", self.name))?;
+                let body =
+                    body.map_err(|_| format!("the body of {:?} is not valid base64", self.name))?;
                 let content_type = self.value("contentType")?;
                 let body = body.into();
                 (BOTH, Step::SetBody { content_type, body })

@@ -35,7 +35,7 @@ const GATHERED_FOR: Duration = Duration::from_secs(5);
 const SENT_WITHIN: Duration = Duration::from_secs(10);
 /// For everything that is left when a configuration ends.
 pub const ENDED_WITHIN: Duration = Duration::from_secs(5);
-const LATE: &str = "it does not answer in time";
+const LATE: &str = "it timed out";
 
 const METRICS: u8 = 1;
 const SPANS: u8 = 2;
@@ -82,7 +82,7 @@ impl Health {
     fn is_bad(&self, what: u8, why: impl Display) {
         if self.refused.fetch_or(what, Ordering::Relaxed) == 0 {
             self.log.warning(format_args!(
-                "[SERVICE: OpenTelemetry] the collector {:?} at {} does not take everything, and the rest is dropped: {why}",
+                "[SERVICE: OpenTelemetry] the collector {:?} at {} is not accepting all data, and the rest is dropped: {why}",
                 self.name, self.address
             ));
         }
@@ -93,7 +93,7 @@ impl Health {
             self.log.write(
                 Level::Info,
                 format_args!(
-                    "[SERVICE: OpenTelemetry] the collector {:?} at {} takes everything again",
+                    "[SERVICE: OpenTelemetry] the collector {:?} at {} is accepting all data again",
                     self.name, self.address
                 ),
             );
@@ -272,7 +272,7 @@ impl Sender {
             0 => self.health.heard(SPANS, sent),
             lost => self.health.is_bad(
                 SPANS,
-                format_args!("{lost} spans found no place in its queue"),
+                format_args!("{lost} spans did not fit into its queue"),
             ),
         }
     }

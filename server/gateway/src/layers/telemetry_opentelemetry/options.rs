@@ -204,7 +204,7 @@ pub fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
     names.sort_unstable();
     if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
         let message = format!(
-            "two exporters are called {:?}, and KrakenD has no telemetry then; give each a name of its own",
+            "two exporters are called {:?}, which turns off KrakenD's telemetry; give each a unique name",
             twice[0]
         );
         notes.doubt("/exporters", message);
@@ -222,7 +222,7 @@ pub fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
         }
     }
     if options.trace_sample_rate.is_some_and(|rate| rate <= 0.0) {
-        let message = "KrakenD keeps every trace with a rate of 0; set disable_traces of the exporters to true for none";
+        let message = "KrakenD keeps every trace with a rate of 0; to keep none, set disable_traces in the exporters";
         notes.doubt("/trace_sample_rate", message);
     }
     Some(options)
@@ -239,7 +239,7 @@ pub fn typed<T: DeserializeOwned>(options: &Value, notes: &mut Notes) -> Option<
         Ok(options) => Some(options),
         Err(error) => {
             let message =
-                format!("KrakenD cannot read these options, and has no telemetry then: {error}");
+                format!("KrakenD cannot read these options, and turns telemetry off: {error}");
             notes.doubt("", message);
             None
         }

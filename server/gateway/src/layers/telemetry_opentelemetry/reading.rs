@@ -122,7 +122,7 @@ impl Traced {
         let context = self.tracing.start_at(began, name, parent, attributes);
         context.span().set_status(match is_whole {
             true => Status::Ok,
-            false => Status::error("the answer broke off"),
+            false => Status::error("the response was cut short"),
         });
         context.span().end();
     }
