@@ -1,10 +1,12 @@
 //! Requests to the manager that served the page.
 
+use super::model::Act;
 use crate::pure::format;
 use gloo_net::http::{Method, RequestBuilder, Response};
 use krakend_api::{PROBLEM_CONTENT_TYPE, Problem, Session};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use std::sync::Arc;
 use web_sys::{RequestCache, RequestCredentials};
 
 /// Why a request gave no value.
@@ -109,6 +111,18 @@ pub async fn write(
     let mut all = vec![("Idempotency-Key", key.as_str())];
     all.extend_from_slice(headers);
     send(method, path, body, &all).await
+}
+
+/// A change whose answer tells nothing; `done` is what is said afterwards.
+pub fn change(method: Method, path: String, body: Option<String>, done: String) -> Act {
+    Arc::new(move || {
+        let (method, path, body, done) = (method.clone(), path.clone(), body.clone(), done.clone());
+        Box::pin(async move {
+            write(method, &path, body.as_deref(), &[])
+                .await
+                .map(|_| done)
+        })
+    })
 }
 
 /// Sends a body and reads the answer.

@@ -1,13 +1,14 @@
 //! What the reader chooses and may do, and what the page remembers of it.
 
-use krakend_api::{Event, Role, RolloutProgress};
+use krakend_api::{Event, Fleet, Role};
 use leptos::prelude::*;
 
 use super::browser;
 use super::store::{Login, Newest, Remote, Store, Toast};
 use crate::pure::chart::Moment;
 use crate::pure::series::Now;
-use crate::pure::{event, rollout, route};
+use crate::pure::standing::Standing;
+use crate::pure::{event, route};
 
 /// Ranges of the charts, in seconds.
 pub const RANGES: [(u32, &str); 6] = [
@@ -66,18 +67,32 @@ impl Store {
         super::stream::open(self);
     }
 
-    /// The newest version, and how far the nodes are with it: the same wherever it is told.
+    /// Where the fleet stands with its configuration: the same wherever it is told.
     #[must_use]
-    pub fn rollout(&self) -> Option<(u64, RolloutProgress)> {
+    pub fn standing(&self) -> Option<Standing> {
         let (number, told) = self.newest.with(|n| {
             let newest = n.value.as_ref()?.as_ref()?;
             Some((newest.number, newest.rollout.clone()))
         })?;
-        let now = self.nodes.with(|n| {
-            let nodes = n.value.as_deref()?;
-            Some(rollout::progress(nodes, number, &told))
-        });
-        Some((number, now.unwrap_or(told)))
+        let fleet = self.of_fleet(|fleet| Some(fleet.clone()));
+        Some(
+            self.nodes
+                .with(|n| Standing::of(number, &told, fleet.as_ref(), n.value.as_deref())),
+        )
+    }
+
+    /// Something of the fleet that is shown, once that has been read.
+    pub fn of_fleet<T>(&self, read: impl FnOnce(&Fleet) -> Option<T>) -> Option<T> {
+        self.fleet.with(|f| read(f.value.as_ref()?.as_ref()?))
+    }
+
+    /// An address below that fleet.
+    #[must_use]
+    pub fn fleet_path(&self, rest: &str) -> String {
+        format!(
+            "/v1/fleets/{}/{rest}",
+            route::encode(&self.fleet_name.get())
+        )
     }
 
     /// Address of the newest version with its document; empty while there is none.
@@ -90,11 +105,10 @@ impl Store {
         })
     }
 
-    /// True while nodes are applying the newest version.
+    /// True while nodes switch.
     #[must_use]
     pub fn is_publishing(&self) -> bool {
-        self.rollout()
-            .is_some_and(|(_, progress)| rollout::is_running(&progress))
+        self.standing().is_some_and(|now| now.is_moving())
     }
 
     /// What the charts of the fleet mark.

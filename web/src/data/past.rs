@@ -10,6 +10,7 @@ use leptos::task::spawn_local;
 use super::api;
 use super::store::{Remote, Store};
 use crate::pure::clock;
+use crate::pure::order::Ordered;
 
 const DAY_MS: i64 = 86_400_000;
 /// Events of one answer, and how many answers are asked for at most when the page opens.
@@ -71,6 +72,6 @@ fn none() -> EventList {
 /// Answers may come in any order, and overlap.
 fn merge(all: &mut EventList, more: EventList) {
     all.events.extend(more.events);
-    all.events.sort_by_key(|e| Reverse((e.index, e.position)));
+    all.events.order_by_key(|e| Reverse((e.index, e.position)));
     all.events.dedup_by_key(|e| (e.index, e.position));
 }

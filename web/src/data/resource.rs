@@ -3,6 +3,7 @@
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use serde::de::DeserializeOwned;
+use std::rc::Rc;
 
 use super::api::{self, Failure};
 use super::store::{Remote, Store};
@@ -40,6 +41,28 @@ where
     T: DeserializeOwned + Send + Sync + 'static,
 {
     let into = RwSignal::new(Remote::<T>::default());
+    let take = move |answer: Result<String, Failure>| match answer.and_then(|it| api::parse(&it)) {
+        Ok(value) => {
+            into.set(Remote::of(value));
+            !again
+        }
+        Err(failure) => {
+            store.failed(into, &failure);
+            failure.is_refusal()
+        }
+    };
+    let forget = move || into.set(Remote::default());
+    follow(store, Box::new(address), Rc::new(take), Box::new(forget));
+    into
+}
+
+/// What is the same for every type, so that the browser loads it once. `take` says whether the address is done with.
+fn follow(
+    store: Store,
+    address: Box<dyn Fn() -> String + Send + Sync>,
+    take: Rc<dyn Fn(Result<String, Failure>) -> bool>,
+    forget: Box<dyn Fn()>,
+) {
     let address = Memo::new(move |_| address());
     // What is not asked for again: it does not change, or the reader's role does not allow it.
     let done = StoredValue::new(String::new());
@@ -48,26 +71,21 @@ where
         let now = address.get();
         let path = |text: &str| text.split('?').next().unwrap_or_default().to_owned();
         if before.is_some_and(|before| !before.is_empty() && path(&before) != path(&now)) {
-            into.set(Remote::default());
+            forget();
         }
         if !now.is_empty() && done.with_value(|done| *done != now) {
-            let asked = now.clone();
+            let (asked, take) = (now.clone(), take.clone());
             spawn_local(async move {
-                let answer = api::get::<T>(&asked).await;
+                let answer = api::get_text(&asked).await;
                 // The page may be gone, or ask for something else by now.
                 if address.try_get_untracked().as_ref() != Some(&asked) {
                     return;
                 }
-                if answer.as_ref().map_or_else(Failure::is_refusal, |_| !again) {
+                if take(answer) {
                     done.set_value(asked);
-                }
-                match answer {
-                    Ok(value) => into.set(Remote::of(value)),
-                    Err(failure) => store.failed(into, &failure),
                 }
             });
         }
         now
     });
-    into
 }

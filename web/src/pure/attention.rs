@@ -1,13 +1,14 @@
 //! What wants an operator, worst first.
 
 use krakend_api::{
-    GroupStatus, License, LicenseState, Manager, ManagerRole, Node, NodeState, RolloutProgress,
+    Alarm, GroupStatus, License, LicenseState, Manager, ManagerRole, Node, NodeState,
 };
 
 use super::clock::{self, Zone};
 use super::event::Mark;
 use super::format;
 use super::rollout::{self, Step};
+use super::standing::Standing;
 use super::{route, verdict};
 
 /// One row of the list.
@@ -28,7 +29,7 @@ pub struct Facts<'a> {
     pub status: Option<&'a GroupStatus>,
     pub managers: &'a [Manager],
     pub nodes: &'a [Node],
-    pub newest: Option<(u64, &'a RolloutProgress)>,
+    pub standing: Option<&'a Standing>,
     pub license: Option<&'a License>,
     pub now_ms: i64,
     pub zone: Zone,
@@ -42,16 +43,7 @@ pub fn items(facts: &Facts<'_>) -> Vec<Item> {
     alarms(facts, true, &mut out);
     managers(facts, &mut out);
     nodes(facts, &mut out);
-    if let Some((version, progress)) = facts.newest
-        && rollout::is_running(progress)
-    {
-        out.push(Item {
-            mark: Mark::Applying,
-            title: format!("Publishing v{version}"),
-            detail: rollout::progress_text(progress),
-            href: "/configuration".to_owned(),
-        });
-    }
+    out.extend(publishing(facts));
     if let Some(license) = facts.license {
         licence(facts, license, &mut out);
     }
@@ -59,11 +51,31 @@ pub fn items(facts: &Facts<'_>) -> Vec<Item> {
     out
 }
 
+/// What is going on with the configuration, unless an alarm tells of it.
+fn publishing(facts: &Facts<'_>) -> Option<Item> {
+    let standing = facts.standing?;
+    let (mark, title) = standing.headline()?;
+    let alarms = facts.status.map_or(&[][..], |s| &s.alarms);
+    let tells = |it: &Alarm| is_rollout(&it.kind) && it.fleet.as_deref() == Some(facts.fleet);
+    let is_told =
+        standing.under_way().is_some_and(|it| it.reason.is_some()) && alarms.iter().any(tells);
+    (!is_told).then(|| Item {
+        mark,
+        title,
+        detail: rollout::progress_text(&standing.reached()),
+        href: "/configuration".to_owned(),
+    })
+}
+
+fn is_rollout(kind: &str) -> bool {
+    kind.starts_with("rollout-")
+}
+
 /// What clients see comes first, the rest last.
 fn alarms(facts: &Facts<'_>, failing: bool, out: &mut Vec<Item>) {
     for alarm in facts.status.map_or(&[][..], |s| &s.alarms) {
         let seen = alarm.kind.ends_with("-failing") || verdict::is_outage(&alarm.kind);
-        if seen == failing {
+        if (seen || is_rollout(&alarm.kind)) == failing {
             let other = alarm.fleet.as_deref().filter(|f| *f != facts.fleet);
             // Some messages begin with it.
             let named = other.filter(|_| !alarm.message.starts_with("fleet "));
@@ -82,7 +94,7 @@ fn alarms(facts: &Facts<'_>, failing: bool, out: &mut Vec<Item>) {
 fn place(kind: &str) -> &'static str {
     match kind.split('-').next().unwrap_or_default() {
         "requests" | "endpoint" | "backend" | "traffic" => "/traffic",
-        "endpoints" => "/configuration",
+        "endpoints" | "rollout" => "/configuration",
         "node" | "gateway" | "statistics" | "gossip" | "duplicate" => "/nodes",
         "drift" => "/configuration/drift",
         "license" | "no" => "/licence",
@@ -217,8 +229,9 @@ fn licence(facts: &Facts<'_>, license: &License, out: &mut Vec<Item>) {
 mod tests {
     use super::*;
     use crate::pure::rollout::tests::node;
+    use crate::pure::standing::tests::{nodes, standing, summary};
     use crate::pure::verdict::tests::status;
-    use krakend_api::Alarm;
+    use krakend_api::{RolloutPhase, RolloutReason};
 
     fn license(state: LicenseState) -> License {
         License {
@@ -249,7 +262,7 @@ mod tests {
             status: Some(status),
             managers: &[],
             nodes,
-            newest: None,
+            standing: None,
             license: Some(license),
             now_ms: clock::parse("2026-11-17T13:03:12Z").expect("valid"),
             zone: Zone::default(),
@@ -341,6 +354,48 @@ mod tests {
             ]
         );
         assert_eq!(list[0].href, "/traffic?fleet=edge");
+    }
+
+    #[test]
+    fn a_rollout_is_listed_once_while_it_runs_and_not_after_it_went_back() {
+        let listed = |status: &GroupStatus, phase| {
+            let mut rollout = summary(phase);
+            rollout.reason = Some(RolloutReason {
+                kind: "errors".to_owned(),
+                message: String::new(),
+                node: None,
+            });
+            let nodes = nodes(0);
+            let list = items(&Facts {
+                fleet: "default",
+                status: Some(status),
+                managers: &[],
+                nodes: &nodes,
+                standing: Some(&standing(rollout, &nodes)),
+                license: None,
+                now_ms: 0,
+                zone: Zone::default(),
+            });
+            list.into_iter()
+                .map(|it| it.title + " " + &it.href)
+                .collect::<Vec<_>>()
+        };
+        let mut status = status();
+        assert!(listed(&status, RolloutPhase::RolledBack).is_empty());
+        assert_eq!(
+            listed(&status, RolloutPhase::Halted),
+            ["v2 is halted /configuration"]
+        );
+        status.alarms.push(Alarm {
+            kind: "rollout-halted".to_owned(),
+            message: String::new(),
+            since: String::new(),
+            fleet: Some("default".to_owned()),
+        });
+        assert_eq!(
+            listed(&status, RolloutPhase::Halted),
+            ["Rollout halted /configuration"]
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub use spark::{falls_silent, sparkline};
 
 use super::clock::Zone;
 use super::label_layout;
+use super::order::Ordered;
 use super::scale::{
     Axis, byte_label, byte_ticks, linear_ticks, log_ticks, tick_label, time_label, time_ticks,
 };
@@ -250,7 +251,7 @@ impl Chart {
             .map(|s| s.from)
             .filter(|at| (self.from..=self.to).contains(at))
             .collect();
-        times.sort_unstable();
+        times.order_by(Ord::cmp);
         times.dedup();
         times
     }
@@ -289,7 +290,7 @@ impl Chart {
     fn marks(&self, x: &Axis) -> Vec<(f64, Moment, Marked)> {
         let inside = |m: &&Moment| (self.from..=self.to).contains(&m.at);
         let mut moments: Vec<&Moment> = self.moments.iter().filter(inside).collect();
-        moments.sort_by_key(|moment| moment.at);
+        moments.order_by_key(|moment| moment.at);
         let pixels: Vec<f64> = moments.iter().map(|m| x.at(m.at as f64)).collect();
         let kept = label_layout::newest_apart(&pixels, MARK);
         let mut out = Vec::with_capacity(moments.len());

@@ -20,15 +20,17 @@ pub enum Column {
     Program,
     Manager,
     Joined,
+    Labels,
 }
 
 impl Column {
     /// All, in the order of the table.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::State,
         Self::Node,
         Self::Host,
         Self::Address,
+        Self::Labels,
         Self::Configuration,
         Self::Generation,
         Self::Requests,
@@ -68,6 +70,7 @@ impl Column {
             Self::Program => "Program",
             Self::Manager => "Session with",
             Self::Joined => "Joined",
+            Self::Labels => "Labels",
         }
     }
 
@@ -92,6 +95,7 @@ impl Column {
             Self::Program => "program",
             Self::Manager => "manager",
             Self::Joined => "joined",
+            Self::Labels => "labels",
         }
     }
 
@@ -130,7 +134,12 @@ impl Column {
     fn by_default(self) -> bool {
         !matches!(
             self,
-            Self::Connections | Self::Address | Self::Program | Self::Manager | Self::Joined
+            Self::Connections
+                | Self::Address
+                | Self::Program
+                | Self::Manager
+                | Self::Joined
+                | Self::Labels
         )
     }
 }

@@ -6,7 +6,7 @@ use super::chart::{Moment, MomentKind};
 use super::clock;
 
 /// Names of the messages on the event stream that carry an [`Event`].
-pub const STREAM_KINDS: [&str; 55] = [
+pub const STREAM_KINDS: [&str; 65] = [
     "group_formed",
     "manager_joined",
     "leader_elected",
@@ -61,6 +61,16 @@ pub const STREAM_KINDS: [&str; 55] = [
     "alarm_cleared",
     "manager_unreachable",
     "manager_reachable",
+    "rollout_started",
+    "rollout_advanced",
+    "rollout_paused",
+    "rollout_resumed",
+    "rollout_halted",
+    "rollout_rolled_back",
+    "rollout_completed",
+    "policy_changed",
+    "fleet_frozen",
+    "fleet_unfrozen",
     "other",
 ];
 
@@ -103,9 +113,16 @@ pub fn mark(kind: EventKind) -> Mark {
         EventKind::NodeDown => Mark::Down,
         EventKind::ManagerUnreachable => Mark::ManagerUnreachable,
         EventKind::NodeRemoved | EventKind::ManagerRemoved => Mark::Removed,
-        EventKind::NodeRefused | EventKind::VersionRefused => Mark::Refused,
-        EventKind::VersionPublished => Mark::Published,
-        EventKind::VersionApplied => Mark::Applied,
+        EventKind::NodeRefused | EventKind::VersionRefused | EventKind::RolloutHalted => {
+            Mark::Refused
+        }
+        EventKind::VersionPublished
+        | EventKind::RolloutStarted
+        | EventKind::RolloutAdvanced
+        | EventKind::RolloutResumed => Mark::Published,
+        EventKind::RolloutPaused | EventKind::FleetFrozen => Mark::Held,
+        EventKind::RolloutRolledBack => Mark::RolledBack,
+        EventKind::VersionApplied | EventKind::RolloutCompleted => Mark::Applied,
         EventKind::LicenseStateChanged | EventKind::LicenseNotice => Mark::Expiring,
         EventKind::LicenseUnverified
         | EventKind::GossipBlocked
@@ -142,6 +159,8 @@ pub fn mark(kind: EventKind) -> Mark {
         | EventKind::AlarmCleared
         | EventKind::DriftGone
         | EventKind::StatisticsWindow
+        | EventKind::PolicyChanged
+        | EventKind::FleetUnfrozen
         | EventKind::Other => Mark::Dot,
     }
 }
@@ -175,7 +194,10 @@ pub fn moments(events: &[Event], fleet: &str) -> Vec<Moment> {
         .filter(here)
         .filter_map(|event| {
             let kind = match event.kind {
-                EventKind::NodeUnreachable | EventKind::NodeDown => MomentKind::Trouble,
+                EventKind::NodeUnreachable
+                | EventKind::NodeDown
+                | EventKind::RolloutHalted
+                | EventKind::RolloutRolledBack => MomentKind::Trouble,
                 EventKind::VersionPublished => MomentKind::Published,
                 _ => return None,
             };

@@ -1,5 +1,6 @@
 //! Places in a text that somebody edits, and what the check found there.
 
+use crate::pure::order::Ordered;
 use krakend_api::Finding;
 
 /// Line and column, both from 1, of a place that the browser counts in UTF-16 units.
@@ -59,7 +60,7 @@ pub fn marked(findings: &[Finding], lines: &[Option<usize>]) -> Vec<(usize, usiz
         .collect();
     // Errors come before warnings in the alphabet, too.
     let severity = |at: usize| findings.get(at).map(|f| &f.severity);
-    out.sort_by_key(|(line, at)| (*line, severity(*at)));
+    out.order_by_key(|(line, at)| (*line, severity(*at)));
     out.dedup_by_key(|(line, _)| *line);
     out
 }

@@ -7,6 +7,7 @@ use krakend_api::{Manager, Node, NodeState};
 use super::clock;
 pub use super::columns::Column;
 use super::held::Held;
+use super::order::Ordered;
 use super::rollout::{self, Step};
 
 /// Columns to sort by, the first one first; true descends.
@@ -38,13 +39,15 @@ pub fn clicked(order: &Order, column: Column) -> Order {
 /// What the reader wants to see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// In id, host or address; lower case.
+    /// In id, host, address or a label (`zone=ams`); lower case.
     pub text: String,
     pub state: Option<NodeState>,
     pub configuration: Configuration,
+    /// Key of the label whose values keep rows together; empty for none.
+    pub group: String,
 }
 
-/// Where a node stands with the newest version.
+/// Where a node stands with the version that it is to serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Configuration {
     #[default]
@@ -79,6 +82,7 @@ impl Filter {
         let id = format!("krakend_{}", node.id);
         [&id, &node.name, &node.gateway_address, &node.gossip_address]
             .into_iter()
+            .chain(&labels(node))
             .any(|field| field.to_lowercase().contains(&self.text))
     }
 
@@ -103,7 +107,7 @@ pub fn held(before: Option<&Rows>, nodes: &[Node], asked: (Filter, Order), busy:
     let sorted = rows(nodes, &asked.0, &asked.1);
     let sorted = sorted.into_iter().map(|at| nodes[at].id.clone()).collect();
     let mut states: Vec<_> = nodes.iter().map(|n| (n.id.clone(), trouble(n))).collect();
-    states.sort_unstable();
+    states.order_by(Ord::cmp);
     Held::next(before, sorted, asked, states, busy)
 }
 
@@ -113,11 +117,16 @@ pub fn rows(nodes: &[Node], filter: &Filter, order: &Order) -> Vec<usize> {
     let mut out: Vec<usize> = (0..nodes.len())
         .filter(|at| filter.takes(&nodes[*at]))
         .collect();
-    out.sort_by(|a, b| {
+    out.order_by(|a, b| {
         let (a, b) = (&nodes[*a], &nodes[*b]);
-        order
+        let (of_a, of_b) = (a.labels.get(&filter.group), b.labels.get(&filter.group));
+        // Those without the label come last.
+        let grouped = (of_a.is_none(), of_a).cmp(&(of_b.is_none(), of_b));
+        let sorted = order
             .iter()
-            .map(|(column, descends)| compare(a, b, *column, *descends))
+            .map(|(column, descends)| compare(a, b, *column, *descends));
+        std::iter::once(grouped)
+            .chain(sorted)
             .find(|o| *o != Ordering::Equal)
             .unwrap_or_else(|| a.name.cmp(&b.name).then_with(|| a.id.cmp(&b.id)))
     });
@@ -143,6 +152,7 @@ fn compare(a: &Node, b: &Node, column: Column, descends: bool) -> Ordering {
         Column::Address => turn(a.gateway_address.cmp(&b.gateway_address)),
         Column::Program => turn(a.version.cmp(&b.version)),
         Column::Manager => turn(a.session_manager.cmp(&b.session_manager)),
+        Column::Labels => turn(a.labels.cmp(&b.labels)),
         Column::Joined => turn(a.joined_at.cmp(&b.joined_at)),
     }
 }
@@ -186,6 +196,28 @@ pub fn reasoned(node: &Node, when: String) -> String {
         Some(reason) => when + ", " + reason,
         None => when,
     }
+}
+
+/// A node's labels as they are written: `zone=ams`.
+#[must_use]
+pub fn labels(node: &Node) -> Vec<String> {
+    node.labels
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect()
+}
+
+/// Keys of labels that rows can be grouped by.
+#[must_use]
+pub fn label_keys(nodes: &[Node]) -> Vec<String> {
+    const MOST: usize = 32;
+    let mut keys: Vec<String> = Vec::new();
+    for key in nodes.iter().flat_map(|n| n.labels.keys()) {
+        if let (Err(at), true) = (keys.binary_search(key), keys.len() < MOST) {
+            keys.insert(at, key.clone());
+        }
+    }
+    keys
 }
 
 /// How many have not left the fleet.
@@ -343,6 +375,25 @@ mod tests {
             ..Filter::default()
         };
         assert_eq!(names(&nodes, &filter, &default_order()), ["gw-par-1"]);
+    }
+
+    #[test]
+    fn labels_are_found_and_keep_rows_together() {
+        let mut nodes = vec![node("a"), node("b"), node("c"), node("d")];
+        for (node, zone) in nodes[1..].iter_mut().zip(["fra", "ams", "fra"]) {
+            node.labels.insert("zone".to_owned(), zone.to_owned());
+        }
+        assert_eq!(label_keys(&nodes), ["zone"]);
+        let mut filter = Filter {
+            group: "zone".to_owned(),
+            ..Filter::default()
+        };
+        assert_eq!(
+            names(&nodes, &filter, &default_order()),
+            ["c", "b", "d", "a"]
+        );
+        filter.text = "zone=fra".to_owned();
+        assert_eq!(names(&nodes, &filter, &default_order()), ["b", "d"]);
     }
 
     #[test]

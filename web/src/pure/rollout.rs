@@ -3,6 +3,7 @@
 use krakend_api::{Node, NodeState, RolloutProgress};
 
 use super::format;
+use super::order::Ordered;
 
 /// What a node does about the version that it should run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +129,7 @@ pub fn sides(nodes: &[Node], version: u64) -> Option<[(f64, f64); 2]> {
 
 /// Nodes with trouble first, then by name.
 pub fn sort_trouble_first(nodes: &mut [Node]) {
-    nodes.sort_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name)));
+    nodes.order_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name)));
 }
 
 fn rank(node: &Node) -> u8 {
@@ -163,6 +164,7 @@ pub(crate) mod tests {
             gateway_version: "0.1.0".to_owned(),
             version: "0.1.0".to_owned(),
             joined_at: "2026-11-17T12:00:00Z".to_owned(),
+            labels: std::collections::BTreeMap::new(),
             desired_version: Some(1),
             applied_version: Some(1),
             applied_digest: None,

@@ -6,6 +6,7 @@ use krakend_api::{Event, EventKind};
 
 use super::chart::Sample;
 use super::clock::{self, Zone};
+use super::order::Ordered;
 
 /// The most seats that were taken on each day of `range`, oldest first; days before the first event are not known.
 ///
@@ -18,7 +19,7 @@ pub fn daily(events: &[Event], taken: u32, range: (i64, i64), zone: Zone) -> Vec
         .iter()
         .filter_map(|e| Some((clock::parse(&e.time)?, e)))
         .collect();
-    told.sort_by_key(|(at, event)| (*at, event.index, event.position));
+    told.order_by_key(|(at, event)| (*at, event.index, event.position));
     let Some(first) = told.first().map(|t| t.0.max(from)) else {
         return Vec::new();
     };

@@ -3,6 +3,7 @@
 use krakend_api::{ChangeKind, ConfigurationChange, ConfigurationDiff, Statistics};
 
 use super::format;
+use super::order::Ordered;
 
 /// Endpoints that a question names; the rest is counted.
 const NAMED: usize = 5;
@@ -36,7 +37,7 @@ pub fn removed(diff: &ConfigurationDiff, told: Option<&Statistics>) -> Option<(S
         (change.kind == ChangeKind::Removed).then_some((known, name))
     });
     let mut gone: Vec<_> = gone.collect();
-    gone.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
+    gone.order_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
     let named = gone.iter().take(NAMED).map(|(known, name)| match known {
         Some(n) => format!("{name} ({})", format::count(*n, "request")),
         None => name.clone(),

@@ -3,6 +3,7 @@
 use krakend_api::{Event, EventKind, License};
 
 use super::clock;
+use super::order::Ordered;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -82,7 +83,7 @@ pub fn history(
         .filter(|e| e.subject_id.as_deref() == Some(node_id))
         .filter_map(|e| Some((clock::parse(&e.time)?, state(e.kind)?)))
         .collect();
-    changes.sort_by_key(|change| change.0);
+    changes.order_by_key(|change| change.0);
     if let Some(joined) = joined_ms
         && changes.first().is_none_or(|first| first.0 > joined)
     {
@@ -131,7 +132,7 @@ pub fn totals(stretches: &[Stretch], range: (i64, i64)) -> Vec<(&'static str, i6
             None => out.push((stretch.kind, ms)),
         }
     }
-    out.sort_by_key(|total| std::cmp::Reverse(total.1));
+    out.order_by_key(|total| std::cmp::Reverse(total.1));
     out
 }
 
@@ -144,7 +145,7 @@ pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, Stretch)> {
         .filter(|e| e.kind == EventKind::LeaderElected)
         .filter_map(|e| Some((clock::parse(&e.time)?, e)))
         .collect();
-    changes.sort_by_key(|change| (change.0, change.1.index));
+    changes.order_by_key(|change| (change.0, change.1.index));
     let share = |at: i64| (at.clamp(from, to) - from) as f64 / (to - from).max(1) as f64;
     let ends: Vec<i64> = changes.iter().skip(1).map(|c| c.0).chain([to]).collect();
     changes

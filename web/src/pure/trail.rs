@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use krakend_api::{AuditRecord, AuditVerification, Event, EventKind};
 
 use super::event::{self, Mark};
+use super::order::Ordered;
 use super::{clock, timeline};
 
 /// Before an election is told there may be writes of the new leader.
@@ -77,7 +78,7 @@ pub fn rows(events: &[Event], records: &[AuditRecord], filter: &Filter) -> Vec<R
         out.extend(more);
     }
     out.retain(|row| takes(row, filter));
-    out.sort_by_key(|row| Reverse((row.index, row.position)));
+    out.order_by_key(|row| Reverse((row.index, row.position)));
     out
 }
 
@@ -129,7 +130,8 @@ fn of_record(record: &AuditRecord) -> Row {
         at_ms: clock::parse(&record.time).unwrap_or_default(),
         mark: match record.action.as_str() {
             "publish" => Mark::Published,
-            "rollback" => Mark::RolledBack,
+            "rollback" | "abort-rollout" => Mark::RolledBack,
+            "pause-rollout" | "freeze-fleet" => Mark::Held,
             _ => Mark::Dot,
         },
         text: told(record),
@@ -152,6 +154,16 @@ fn told(record: &AuditRecord) -> String {
         "set-log-level" => "set the log level of",
         "restart-gateway" => "restarted the gateway of",
         "invite-manager" => "invited a manager with",
+        "set-policy" => "set the rollout policy of",
+        "freeze-fleet" => "froze fleet",
+        "unfreeze-fleet" => "unfroze fleet",
+        "restart-fleet" => "restarted the gateways of",
+        "change-gateway" => "changed the engine of",
+        "pause-rollout" => "paused the rollout of",
+        "resume-rollout" => "resumed the rollout of",
+        "approve-rollout" => "approved the rollout of",
+        "abort-rollout" => "aborted the rollout of",
+        "retry-rollout" => "retried the rollout of",
         _ => "",
     };
     if !did.is_empty() {
@@ -205,6 +217,7 @@ fn kind_of_write(action: &str) -> &'static str {
     match action {
         _ if has(&["token", "log"]) && !action.ends_with("level") => "token",
         _ if has(&["publish", "rollback", "fleet", "adopt", "diff"]) => "configuration",
+        _ if has(&["rollout", "policy"]) || action == "change-gateway" => "configuration",
         _ if has(&["license"]) => "licence",
         _ if has(&["node", "drain", "undrain", "gateway", "level"]) && !has(&["feature"]) => "node",
         _ => "group",
@@ -235,6 +248,16 @@ pub fn kind(kind: EventKind) -> &'static str {
         | EventKind::VersionsPruned
         | EventKind::DriftFound
         | EventKind::DriftGone
+        | EventKind::RolloutStarted
+        | EventKind::RolloutAdvanced
+        | EventKind::RolloutPaused
+        | EventKind::RolloutResumed
+        | EventKind::RolloutHalted
+        | EventKind::RolloutRolledBack
+        | EventKind::RolloutCompleted
+        | EventKind::PolicyChanged
+        | EventKind::FleetFrozen
+        | EventKind::FleetUnfrozen
         | EventKind::FleetCreated
         | EventKind::FleetRemoved => "configuration",
         EventKind::LicenseInstalled
@@ -250,210 +273,4 @@ pub fn kind(kind: EventKind) -> &'static str {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use krakend_api::AuditActor;
-
-    fn event(index: u64, kind: EventKind, message: &str) -> Event {
-        Event {
-            index,
-            position: 0,
-            time: "2026-11-17T13:00:00Z".to_owned(),
-            kind,
-            fleet: None,
-            subject_id: None,
-            subject_name: None,
-            version: None,
-            message: message.to_owned(),
-        }
-    }
-
-    fn record(index: u64, action: &str) -> AuditRecord {
-        AuditRecord {
-            index,
-            time: "2026-11-17T13:00:00Z".to_owned(),
-            action: action.to_owned(),
-            subject: "ci".to_owned(),
-            fleet: None,
-            actor: AuditActor {
-                token_id: None,
-                name: "maria".to_owned(),
-                role: None,
-                address: None,
-                via: "web".to_owned(),
-            },
-            request: "POST /v1/tokens".to_owned(),
-            idempotency_key: None,
-            before: None,
-            after: None,
-            previous_hash: String::new(),
-            hash: String::new(),
-        }
-    }
-
-    #[test]
-    fn a_write_and_its_event_are_one_row() {
-        let events = [
-            event(9, EventKind::VersionPublished, "maria published v2"),
-            event(7, EventKind::NodeJoined, "gw joined"),
-        ];
-        let records = [record(9, "publish"), record(8, "create-token")];
-        let all = rows(&events, &records, &Filter::default());
-        let seen: Vec<_> = all
-            .iter()
-            .map(|r| (r.index, r.kind, r.by.as_str()))
-            .collect();
-        assert_eq!(
-            seen,
-            [
-                (9, "configuration", "maria"),
-                (8, "token", "maria"),
-                (7, "node", "")
-            ]
-        );
-        assert_eq!(all[1].text, "maria created token ci");
-        let filter = Filter {
-            tab: Tab::Audit,
-            ..Filter::default()
-        };
-        assert_eq!(rows(&events, &records, &filter).len(), 2);
-    }
-
-    #[test]
-    fn the_kind_that_is_chosen_is_the_kind_that_is_shown() {
-        let events = [event(9, EventKind::VersionPublished, "maria published v2")];
-        let actions = [
-            "publish",
-            "install-license",
-            "log-in",
-            "drain",
-            "set-log-level",
-            "transfer-leadership",
-            "raise-feature-level",
-        ];
-        let records = (1..).zip(actions).map(|(n, action)| record(10 - n, action));
-        let records: Vec<_> = records.collect();
-        for (kind, indexes) in [
-            ("configuration", vec![9]),
-            ("licence", vec![8]),
-            ("token", vec![7]),
-            ("node", vec![6, 5]),
-            ("group", vec![4, 3]),
-        ] {
-            let filter = Filter {
-                kind: Some(kind.to_owned()),
-                ..Filter::default()
-            };
-            let found = rows(&events, &records, &filter);
-            assert!(found.iter().all(|row| row.kind == kind));
-            let found: Vec<_> = found.iter().map(|row| row.index).collect();
-            assert_eq!(found, indexes, "{kind}");
-        }
-    }
-
-    #[test]
-    fn text_finds_words_people_requests_and_indexes() {
-        let events = [event(1_840, EventKind::NodeJoined, "gw-par-3 joined")];
-        let records = [record(8, "create-token")];
-        for (text, index) in [
-            ("par-3", 1_840),
-            ("1,840", 1_840),
-            ("maria", 8),
-            ("/v1/tok", 8),
-            ("create-token", 8),
-        ] {
-            let filter = Filter {
-                text: text.to_owned(),
-                ..Filter::default()
-            };
-            let found = rows(&events, &records, &filter);
-            assert_eq!(found.len(), 1, "{text}");
-            assert_eq!(found[0].index, index);
-        }
-    }
-
-    #[test]
-    fn a_rows_term_is_that_of_the_election_before_it_where_that_is_sure() {
-        let elected = |index, time: &str, term: u64| Event {
-            time: time.to_owned(),
-            ..event(
-                index,
-                EventKind::LeaderElected,
-                &format!("a leads, term {term}"),
-            )
-        };
-        let events = [
-            elected(90, "2026-11-17T15:00:00Z", 9),
-            event(60, EventKind::NodeJoined, "gw joined"),
-            elected(50, "2026-11-17T13:00:02Z", 7),
-            elected(20, "2026-11-17T11:00:00Z", 4),
-        ];
-        // All rows are of 13:00:00.
-        let of = |events: &[Event], index| {
-            let row = of_record(&record(index, "publish"));
-            term(events, &row, Some(12))
-        };
-        assert_eq!(of(&events, 95), Some(9));
-        assert_eq!(of(&events, 60), Some(7));
-        assert_eq!(of(&events, 49), None, "the next leader may have written it");
-        assert_eq!(of(&events, 10), None, "older elections are not kept");
-        assert_eq!(of(&events[1..2], 10), Some(12), "nobody was elected since");
-    }
-
-    #[test]
-    fn a_record_is_verified_with_the_stretch_that_it_is_in() {
-        let mut chain = AuditVerification {
-            ok: true,
-            records: 3,
-            from_index: Some(5),
-            to_index: Some(9),
-            head: None,
-            verified_at: "1970-01-01T00:00:02Z".to_owned(),
-            problem: None,
-        };
-        let of = |chain: &AuditVerification| [4, 5, 9, 10].map(|index| verified(chain, index));
-        assert_eq!(of(&chain), [None, Some(2_000), Some(2_000), None]);
-        chain.ok = false;
-        assert_eq!(of(&chain), [None; 4]);
-    }
-
-    #[test]
-    fn a_write_is_told_in_a_sentence() {
-        for (action, subject, told) in [
-            ("log-in", "maria", "maria signed in"),
-            ("publish", "v7", "maria published v7"),
-            ("rollback", "v8", "maria rolled back, as v8"),
-            ("install-license", "Acme", "maria installed licence Acme"),
-            ("remove-license", "licence", "maria removed licence"),
-            (
-                "raise-feature-level",
-                "feature level",
-                "maria raised feature level",
-            ),
-            (
-                "rotate-secret",
-                "group secret",
-                "maria rotated group secret",
-            ),
-            (
-                "reset-clock",
-                "the group's time",
-                "maria reset the group's time",
-            ),
-            (
-                "enroll-manager",
-                "a new manager",
-                "maria enrolled a new manager",
-            ),
-            ("use-gossip-key", "initial", "maria used gossip key initial"),
-            ("set-log-level", "gw-1", "maria set the log level of gw-1"),
-            ("node-down", "gw-1", "gw-1 down"),
-        ] {
-            let record = AuditRecord {
-                subject: subject.to_owned(),
-                ..record(1, action)
-            };
-            assert_eq!(super::told(&record), told);
-        }
-    }
-}
+mod tests;

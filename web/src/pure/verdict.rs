@@ -1,11 +1,12 @@
 //! The sentence that opens the page: the state, then its consequence.
 
-use krakend_api::{Alarm, GroupStatus, Node, NodeState, RolloutProgress};
+use krakend_api::{Alarm, GroupStatus, Node, NodeState};
 
 use super::clock::{self, Zone};
 use super::event::Mark;
 use super::format;
 use super::rollout::{self, Step};
+use super::standing::Standing;
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +34,7 @@ pub struct Facts<'a> {
     pub status: &'a GroupStatus,
     pub nodes: &'a [Node],
     pub requests_per_s: Option<f64>,
-    pub newest: Option<(u64, RolloutProgress)>,
+    pub standing: Option<Standing>,
     pub now_ms: i64,
     pub zone: Zone,
 }
@@ -334,10 +335,7 @@ fn all_well(facts: &Facts<'_>) -> Verdict {
         .iter()
         .filter(|n| n.state == NodeState::Active)
         .count();
-    let running = facts
-        .newest
-        .as_ref()
-        .filter(|(_, p)| rollout::is_running(p));
+    let going = facts.standing.as_ref().and_then(Standing::headline);
     let title = match active {
         1 => format!("{} The only node is up.", opening(facts)),
         n => {
@@ -345,14 +343,26 @@ fn all_well(facts: &Facts<'_>) -> Verdict {
             format!("{} All {count} nodes are up.", opening(facts))
         }
     };
-    let first = match (&facts.newest, running) {
-        (_, Some((v, p))) => {
-            let applied = format::of(p.applied.into(), p.total.into());
-            format!("Publishing v{v}: {applied} nodes updated.")
+    let first = match (&facts.standing, &going) {
+        (Some(now), Some((_, what))) => {
+            let reached = now.reached();
+            let applied = format::of(reached.applied.into(), reached.total.into());
+            format!("{what}: {applied} nodes updated.")
         }
-        (Some((v, _)), None) if active > 1 => format!("All run v{v}."),
-        (Some((v, _)), None) => format!("It runs v{v}."),
-        (None, None) => "No version published yet.".to_owned(),
+        (Some(now), None) => {
+            let failed = now
+                .failed
+                .map_or_else(String::new, |v| format!(" v{v} was rolled back."));
+            let (version, on) = (now.version, now.progress.applied);
+            match active {
+                _ if (on as usize) < active => {
+                    format!("v{version} is on {}.{failed}", format::nodes(on))
+                }
+                1 => format!("It runs v{version}.{failed}"),
+                _ => format!("All run v{version}.{failed}"),
+            }
+        }
+        (None, _) => "No version published yet.".to_owned(),
     };
     let second = match facts.status.can_lose {
         0 => "If a manager fails, changes are blocked until it is back.".to_owned(),
@@ -372,12 +382,11 @@ fn all_well(facts: &Facts<'_>) -> Verdict {
         )),
     };
     Verdict {
-        tone: Tone::Good,
-        mark: if running.is_some() {
-            Mark::Applying
-        } else {
-            Mark::Applied
+        tone: match going {
+            Some((Mark::Refused, _)) => Tone::Warning,
+            _ => Tone::Good,
         },
+        mark: going.map_or(Mark::Applied, |(mark, _)| mark),
         title,
         lines: [Some(first), drained, Some(second)]
             .into_iter()

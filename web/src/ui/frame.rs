@@ -13,7 +13,7 @@ use crate::data::navigation;
 use crate::data::store::{Ask, Connection, Login, Store};
 use crate::pure::event::Mark;
 use crate::pure::route::{Place, Section};
-use crate::pure::{format, nodes, rollout};
+use crate::pure::{format, nodes};
 use krakend_api::{LicenseState, Manager, ManagerRole, NodeState};
 use leptos::prelude::*;
 use std::sync::Arc;
@@ -197,12 +197,8 @@ fn badge(store: Store, section: Section) -> Option<(Option<Mark>, String)> {
             if newest.is_none() {
                 return Some((None, "none".to_owned()));
             }
-            let (version, now) = store.rollout()?;
-            let mark = match now.refused {
-                0 => rollout::is_running(&now).then_some(Mark::Applying),
-                _ => Some(Mark::Refused),
-            };
-            Some((mark, format!("v{version}")))
+            let now = store.standing()?;
+            Some((now.mark(), format!("v{}", now.version)))
         }),
         Section::Managers => store.status.with(|status| {
             let s = status.value.as_ref()?;

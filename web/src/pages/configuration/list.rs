@@ -3,9 +3,9 @@
 use super::View;
 use crate::data::navigation;
 use crate::data::store::Store;
+use crate::pure::clock;
 use crate::pure::event::Mark;
-use crate::pure::rollout::{self, Step};
-use crate::pure::{clock, format};
+use crate::pure::standing::Standing;
 use crate::ui::mark::MarkIcon;
 use krakend_api::VersionSummary;
 use leptos::prelude::*;
@@ -14,12 +14,12 @@ use leptos::prelude::*;
 #[component]
 pub fn List(store: Store, page: View) -> impl IntoView {
     let comparing = RwSignal::new(false);
+    let standing = Memo::new(move |_| store.standing().unwrap_or_default());
     let rows = move || {
         page.versions.with(|versions| {
-            let newest = versions.first().map(|v| v.number);
             versions
                 .iter()
-                .map(|v| row(store, page, comparing, v, newest == Some(v.number)))
+                .map(|v| row(store, page, comparing, v, standing))
                 .collect_view()
         })
     };
@@ -38,48 +38,24 @@ pub fn List(store: Store, page: View) -> impl IntoView {
     }
 }
 
-fn state(store: Store, number: u64, newest: bool) -> (Mark, String) {
-    let (running, all) = store
-        .nodes
-        .with(|n| rollout::on(n.value.as_deref().unwrap_or_default(), number));
-    let refused: Vec<String> = store.nodes.with(|n| {
-        let nodes = n.value.iter().flatten();
-        let refused = nodes
-            .filter(|n| n.desired_version == Some(number) && rollout::step(n) == Step::Refused);
-        refused.map(|n| n.name.clone()).collect()
-    });
-    if let Some(first) = refused.first() {
-        let more = refused.len() - 1;
-        let more = if more > 0 {
-            format!(" and {} more", format::integer(more as u64))
-        } else {
-            String::new()
-        };
-        return (Mark::Refused, format!("refused by {first}{more}"));
-    }
-    let now = store.rollout().filter(|(version, _)| *version == number);
-    let publishing = now.is_some_and(|(_, progress)| rollout::is_running(&progress));
-    let on = format::of(running.into(), all.into());
-    match (publishing, newest, running) {
-        (true, ..) => (Mark::Applying, format!("publishing, {on}")),
-        (_, true, _) if all == 0 => (Mark::Pending, "no nodes yet".to_owned()),
-        (_, true, _) => (Mark::Applied, format!("on {on}")),
-        (_, _, 0) => (Mark::Applied, "replaced".to_owned()),
-        _ => (Mark::Held, format!("still on {on}")),
-    }
-}
-
 fn row(
     store: Store,
     page: View,
     comparing: RwSignal<bool>,
     version: &VersionSummary,
-    newest: bool,
+    standing: Memo<Standing>,
 ) -> impl IntoView + use<> {
     let number = version.number;
     let at = clock::parse(&version.published_at);
     let when = move || at.map(|at| store.zone().event_short(at, store.clock_ms.get()));
-    let state = Memo::new(move |_| state(store, number, newest));
+    let listed = version.clone();
+    let state = Memo::new(move |_| {
+        standing.with(|now| {
+            store
+                .nodes
+                .with(|n| now.listed(&listed, n.value.as_deref().unwrap_or_default()))
+        })
+    });
     let current = move || {
         page.shown
             .with(|s| s.as_ref().is_some_and(|s| s.number == number))

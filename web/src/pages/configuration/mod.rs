@@ -5,11 +5,13 @@ mod compare;
 mod drift;
 mod editor;
 mod list;
+mod policy;
 mod progress;
 mod publish;
 mod rollback;
 mod sheet;
 mod source;
+mod track;
 
 pub use drift::DriftPage;
 pub use editor::Editor;
@@ -104,7 +106,14 @@ pub fn Versions(store: Store) -> impl IntoView {
         shown,
         against,
     };
+    let rollout = track::shown(store, page);
+    let is_staged = Memo::new(move |_| rollout.with(Option::is_some));
+    let progress = move || match is_staged.get() {
+        true => track::track(store, rollout),
+        false => view! { <progress::Progress store page /> }.into_any(),
+    };
     let actions = view! {
+        {policy::dialog(store)}
         {move || shown.get().is_some().then(|| view! { <source::Export store page /> <rollback::RollBack store page /> })}
         <a class="button primary hide-phone" href="/configuration/editor" data-testid="edit">"Edit"</a>
     }
@@ -134,7 +143,7 @@ pub fn Versions(store: Store) -> impl IntoView {
                         {move || if absent.get() {
                             view! { <div class="cell" data-testid="absent">{why}</div> }.into_any()
                         } else {
-                            view! { <progress::Progress store page /> <compare::Compare store page /> }.into_any()
+                            view! { {progress} <compare::Compare store page /> }.into_any()
                         }}
                     </div>
                 </div>

@@ -1,8 +1,9 @@
-//! Publishing, node by node. Without batches it is one column.
+//! A version that goes to all nodes at once, node by node.
 
 use super::View;
 use crate::data::store::Store;
 use crate::pages::nodes::row;
+use crate::pure::order::Ordered;
 use crate::pure::rollout::{self, Step};
 use crate::pure::state;
 use crate::pure::{clock, format};
@@ -13,18 +14,22 @@ use leptos::prelude::*;
 const SHOWN: usize = 24;
 const TRACK: f64 = 600.0;
 
-/// Shown for the newest version only.
+/// Shown for the newest version only, unless that has a staged rollout.
 #[component]
 pub fn Progress(store: Store, page: View) -> impl IntoView {
     let newest = Memo::new(move |_| {
-        let first = page.versions.with(|v| v.first().map(|v| v.number));
+        let first = page.versions.with(|v| {
+            v.first()
+                .filter(|v| v.rollout_phase.is_none())
+                .map(|v| v.number)
+        });
         first.is_some() && first == page.shown.with(|s| s.as_ref().map(|s| s.number))
     });
     move || {
         newest.get().then(|| {
             store.newest.with(|n| {
                 n.value.as_ref().and_then(Option::as_ref).map(|n| {
-                    let p = store.rollout().map_or_else(|| n.rollout.clone(), |(_, now)| now);
+                    let p = store.standing().map_or_else(|| n.rollout.clone(), |now| now.progress);
                     let running = rollout::is_running(&p);
                     let published = clock::parse(&n.published_at);
                     let title = if running { format!("Publishing v{}", n.number) } else { format!("Published v{}", n.number) };
@@ -39,12 +44,12 @@ pub fn Progress(store: Store, page: View) -> impl IntoView {
                         (None, Some(at)) if running => format::duration(store.clock_ms.get() - at),
                         _ => String::new(),
                     };
-                    let done = f64::from(p.applied) / f64::from(p.total.max(1)) * TRACK;
+                    let done = f64::from(p.applied) / f64::from(p.total.max(1));
                     let number = n.number;
                     view! {
                         <section class="cell publishing" aria-labelledby="publishing-title" data-testid="progress" data-applied=p.applied data-total=p.total data-version=number>
                             <div class="cell-head"><h2 id="publishing-title">{title}</h2> <span class="context">{text}</span> <span class="grow"></span> <span class="context">{time}</span></div>
-                            <svg class="publish-track" viewBox="0 0 600 4" preserveAspectRatio="none" aria-hidden="true"><rect class="rest" width=TRACK height="4" /><rect class="done" width=done height="4" /></svg>
+                            {bar(done)}
                             {nodes(store, number, published)}
                             {running.then(|| view! { <dl class="pairs verification">{verification(store, number)}</dl> })}
                         </section>
@@ -53,6 +58,11 @@ pub fn Progress(store: Store, page: View) -> impl IntoView {
             })
         })
     }
+}
+
+/// A bar that is filled to a share from 0 to 1.
+pub fn bar(done: f64) -> AnyView {
+    view! { <svg class="publish-track" viewBox="0 0 600 4" preserveAspectRatio="none" aria-hidden="true"><rect class="rest" width=TRACK height="4" /><rect class="done" width=done * TRACK height="4" /></svg> }.into_any()
 }
 
 /// How a version does on the nodes that run it, beside the others.
@@ -81,7 +91,7 @@ fn nodes(store: Store, number: u64, published: Option<i64>) -> impl IntoView {
                 .flatten()
                 .filter(|n| n.desired_version == Some(number) && n.state != NodeState::Removed)
                 .collect();
-            seated.sort_by(|a, b| {
+            seated.order_by(|a, b| {
                 let rank = |n: &krakend_api::Node| order(rollout::step(n));
                 rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name))
             });

@@ -6,7 +6,7 @@ use super::editor::Draft;
 use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{Act, Ask, Remote, Store};
-use crate::pure::{clock, format, rollout, route};
+use crate::pure::{clock, format, policy, rollout, route, standing};
 use crate::ui::button::{Action, act, ask};
 use crate::ui::dialog::Dialog;
 use gloo_net::http::Method;
@@ -22,18 +22,27 @@ const MESSAGE_LIMIT: usize = 500;
 /// Why, for the list of versions.
 #[component]
 pub fn Message(store: Store) -> impl IntoView {
-    let nodes = move || concerned(store);
+    let goes = move || match store.of_fleet(|f| f.version.filter(|_| f.has_policy)) {
+        Some(_) => format!(
+            "Goes to {} in steps, by the fleet\u{2019}s policy.",
+            concerned(store)
+        ),
+        None => format!(
+            "Goes to {} immediately. Nodes whose gateway refuses it keep their current version.",
+            concerned(store)
+        ),
+    };
     view! {
         <section class="cell">
             <label class="strong" for=MESSAGE>"Message"</label>
             <textarea class="message" id=MESSAGE data-testid="publish-message" rows="3" maxlength=MESSAGE_LIMIT placeholder="What changes, and why"></textarea>
-            <p class="note">"Goes to " {nodes} " immediately. Nodes whose gateway refuses it keep their current version."</p>
+            <p class="note">{goes}</p>
         </section>
     }
 }
 
 /// How many a publication goes to.
-fn concerned(store: Store) -> String {
+pub fn concerned(store: Store) -> String {
     let all = |n: &Remote<Vec<Node>>| rollout::on(n.value.as_deref().unwrap_or_default(), 0).1;
     format::nodes(store.nodes.with(all))
 }
@@ -64,31 +73,28 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
     let run = move || {
         spawn_local(async move {
             let removed = removed(store, draft).await;
+            let goes = goes(store).await;
             // The page may be gone by now.
             let Some(parent) = draft.parent.try_get_untracked() else {
                 return;
             };
             let next = parent.map_or(1, |p| p.0 + 1);
-            let (nodes, fleet) = (
-                untrack(|| concerned(store)),
-                store.fleet_name.get_untracked(),
-            );
-            let dangerous = removed.is_some();
-            let goes = (
-                format!("Goes to {nodes} of {fleet} immediately."),
-                "Each node starts a new gateway, then switches over. No requests are lost."
-                    .to_owned(),
-            );
+            let frozen = untrack(|| store.of_fleet(|f| f.freeze.as_ref().map(policy::frozen)));
+            let (removes, dangerous) = (removed.is_some(), removed.is_some() || frozen.is_some());
+            let mut consequence = Vec::new();
+            for line in [frozen, removed, Some(goes), untrack(|| replaced(store))] {
+                consequence.extend(line);
+            }
             ask(
                 store,
                 Ask {
                     title: format!("Publish v{next}?"),
-                    consequence: removed.into_iter().chain([goes]).collect(),
+                    consequence,
                     typed: None,
                     safe: "Cancel".to_owned(),
                     danger: format!("Publish v{next}"),
                     dangerous,
-                    run: publish(store, draft),
+                    run: publish(store, draft, removes),
                 },
             );
         });
@@ -99,9 +105,42 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
     }
 }
 
-/// What the draft takes away from the fleet.
+/// What a publication touches, and how long it takes.
+async fn goes(store: Store) -> (String, String) {
+    let (nodes, fleet) = untrack(|| (concerned(store), store.fleet_name.get()));
+    // A fleet's first version goes to all at once, whatever its policy.
+    if untrack(|| store.of_fleet(|f| f.version)).is_some() {
+        let answer = super::policy::read(store).await;
+        let is_staged = untrack(|| store.of_fleet(|f| f.has_policy.then_some(()))).is_some();
+        match answer.as_ref().map(policy::preview) {
+            Ok(Some(preview)) => return preview,
+            Err(failure) if is_staged => {
+                let rest = format!("Its policy could not be read: {}", failure.text());
+                return (format!("Goes to {nodes} of {fleet} in steps."), rest);
+            }
+            _ => {}
+        }
+    }
+    (
+        format!("Goes to {nodes} of {fleet} immediately."),
+        "Each node starts a new gateway, then switches over. No requests are lost.".to_owned(),
+    )
+}
+
+/// That a rollout under way ends with it.
+pub fn replaced(store: Store) -> Option<(String, String)> {
+    let subject = standing::subject(store.standing()?.under_way()?);
+    Some((
+        String::new(),
+        format!("It takes the place of {subject}, which is still being rolled out."),
+    ))
+}
+
+/// What the draft takes away from the version that the fleet serves, which after a failed rollout is not the newest.
 async fn removed(store: Store, draft: Draft) -> Option<(String, String)> {
     let (parent, _) = draft.parent.get_untracked()?;
+    let served = untrack(|| store.of_fleet(|f| f.rollout.as_ref().and(f.completed_version)));
+    let parent = served.unwrap_or(parent);
     let fleet = store.fleet_name.get_untracked();
     let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));
     let text = draft.text.get_untracked();
@@ -125,7 +164,7 @@ fn Stale(store: Store, draft: Draft) -> impl IntoView {
         draft.parent.set(newer().map(|v| (v.number, v.digest)));
         // With its new parent, should it be refused again.
         draft.write(store, draft.text.get_untracked());
-        act(store, &publish(store, draft));
+        act(store, &publish(store, draft, true));
     };
     let body = move || {
         let (problem, newer) = (draft.stale.get()?, newer()?);
@@ -146,7 +185,8 @@ fn Stale(store: Store, draft: Draft) -> impl IntoView {
     view! { <Dialog open title="A newer version exists" wide=true>{body}</Dialog> }
 }
 
-fn publish(store: Store, draft: Draft) -> Act {
+/// `removes`: the reader was shown the endpoints that go, so a rollout does not take their 404s for a failure.
+fn publish(store: Store, draft: Draft, removes: bool) -> Act {
     Arc::new(move || {
         let text = draft.text.get_untracked();
         let parent = draft.parent.get_untracked();
@@ -154,7 +194,10 @@ fn publish(store: Store, draft: Draft) -> Act {
         Box::pin(async move {
             let path = route::address(
                 &format!("/v1/fleets/{}/versions", route::encode(&fleet)),
-                &[("message", &message())],
+                &[
+                    ("message", &message()),
+                    ("confirm_removals", if removes { "true" } else { "" }),
+                ],
             );
             let etag = parent.map(|(_, digest)| format!("\"{digest}\""));
             let header = match &etag {
@@ -168,6 +211,9 @@ fn publish(store: Store, draft: Draft) -> Act {
                     navigation::go(store, "/configuration");
                     Ok(match published.unchanged {
                         true => format!("v{} already has this content.", published.number),
+                        false if published.rollout.is_some() => {
+                            format!("v{} is published; its rollout begins.", published.number)
+                        }
                         false => format!("v{} is published.", published.number),
                     })
                 }

@@ -1,13 +1,13 @@
 //! Rolling back: an old content as a new version.
 
-use super::View;
+use super::{View, publish};
 use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{Act, Ask, Store};
-use crate::pure::{format, route};
+use crate::pure::route;
 use crate::ui::button::{Action, ask};
 use gloo_net::http::Method;
-use krakend_api::{Published, Role, VersionSummary};
+use krakend_api::{Published, Role, RolloutPhase, VersionSummary};
 use leptos::prelude::*;
 use serde_json::json;
 use std::sync::Arc;
@@ -43,10 +43,8 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
             return;
         };
         let fleet = store.fleet_name.get_untracked();
-        let nodes = store.newest.with_untracked(|n| {
-            let newest = n.value.as_ref().and_then(Option::as_ref);
-            newest.map_or(0, |n| n.rollout.total)
-        });
+        let now = untrack(|| store.standing()).unwrap_or_default();
+        let nodes = untrack(|| publish::concerned(store));
         let number = to.number;
         let message = format!("Roll back to v{number}");
         let body = json!({ "to": number, "message": message, "parent": newest.digest }).to_string();
@@ -63,34 +61,35 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
                 })
             })
         });
+        let again = format!("v{number} is published again as v{}", newest.number + 1);
+        let kept = "No requests are lost. Versions in between are kept.";
+        let (bold, rest) = match to.rollout_phase {
+            Some(phase) if phase != RolloutPhase::Complete => (
+                again + ", like any new version.",
+                "Its rollout never completed, so the fleet\u{2019}s policy applies, and content that failed is refused.",
+            ),
+            _ if now.failed.is_some() && now.version == number => (
+                again + ".",
+                "The nodes serve it already. New drafts will begin from it.",
+            ),
+            _ => (format!("{again} and goes to {nodes} immediately."), kept),
+        };
+        let about = match to.message.as_str() {
+            "" => format!("v{number} is by {}.", to.author),
+            message => format!("v{number} is \u{201c}{message}\u{201d} by {}.", to.author),
+        };
+        let mut consequence = vec![(bold, rest.to_owned()), (String::new(), about)];
+        consequence.extend(untrack(|| publish::replaced(store)));
         ask(
             store,
             Ask {
                 title: format!("Roll back to v{}?", to.number),
-                consequence: vec![
-                    (
-                        format!(
-                            "v{} is published again as v{} and goes to {} immediately.",
-                            to.number,
-                            newest.number + 1,
-                            format::nodes(nodes)
-                        ),
-                        "No requests are lost. Versions in between are kept.".to_owned(),
-                    ),
-                    (
-                        String::new(),
-                        if to.message.is_empty() {
-                            format!("v{} is by {}.", to.number, to.author)
-                        } else {
-                            format!(
-                                "v{} is \u{201c}{}\u{201d} by {}.",
-                                to.number, to.message, to.author
-                            )
-                        },
-                    ),
-                ],
+                consequence,
                 typed: None,
-                safe: format!("Keep v{}", newest.number),
+                safe: match now.failed {
+                    Some(_) => "Cancel".to_owned(),
+                    None => format!("Keep v{}", newest.number),
+                },
                 danger: format!("Roll back to v{}", to.number),
                 dangerous: true,
                 run: act,

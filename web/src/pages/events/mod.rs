@@ -13,6 +13,7 @@ use crate::data::past;
 use crate::data::resource;
 use crate::data::store::{Remote, Store};
 use crate::pure::event::{self, Mark};
+use crate::pure::order::Ordered;
 use crate::pure::trail::{self, Filter, Row, Tab};
 use crate::pure::{clock, format, route};
 use crate::ui::cell;
@@ -143,7 +144,7 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
                 .iter()
                 .flat_map(|a| a.records.iter().map(|r| r.actor.name.clone()))
                 .collect();
-            names.sort();
+            names.order_by(Ord::cmp);
             names.dedup();
             std::iter::once((String::new(), "anyone".to_owned()))
                 .chain(names.into_iter().map(|n| (n.clone(), n)))

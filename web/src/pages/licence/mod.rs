@@ -7,6 +7,7 @@ use crate::data::store::{Act, Ask, Store};
 use crate::pure::event::Mark;
 use crate::pure::label_layout::{self, Placed};
 use crate::pure::nodes::shortest_lease;
+use crate::pure::order::Ordered;
 use crate::pure::state;
 use crate::pure::timeline::{self, Life};
 use crate::pure::{clock, format, token};
@@ -280,7 +281,7 @@ fn seats(store: Store, l: &License) -> impl IntoView + use<> {
         let now = store.clock_ms.get();
         store.nodes.with(|n| {
             let mut seated: Vec<_> = n.value.iter().flatten().filter(|n| n.holds_seat).collect();
-            seated.sort_by(|a, b| a.name.cmp(&b.name));
+            seated.order_by(|a, b| a.name.cmp(&b.name));
             let more = seated.len().saturating_sub(SEATS_SHOWN);
             let free = (max.saturating_sub(used) as usize).min(SEATS_SHOWN.saturating_sub(seated.len())).min(6);
             let rows = seated.into_iter().take(SEATS_SHOWN).map(|n| {

@@ -2,6 +2,7 @@
 
 use crate::data::store::{Remote, Store};
 use crate::pure::chart::{Chart, Moment, MomentKind, Sample, Series};
+use crate::pure::order::Ordered;
 use crate::pure::{clock, label_layout, scale, timeline};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
@@ -147,7 +148,7 @@ fn lanes(store: Store, events: &EventList) -> AnyView {
         .managers
         .with_untracked(|m| m.value.iter().flatten().map(|m| m.name.clone()).collect());
     names.extend(led.iter().map(|l| l.0.clone()));
-    names.sort();
+    names.order_by(Ord::cmp);
     names.dedup();
     names.truncate(7);
     let height = 26.0 * names.len() as f64 + 26.0;

@@ -5,6 +5,7 @@ use crate::data::store::Store;
 use crate::pages::nodes::row::{latency, none};
 use crate::pure::event::Mark;
 use crate::pure::format;
+use crate::pure::order::Ordered;
 use crate::pure::ruler::Ruler as Axis;
 use crate::pure::state;
 use crate::ui::mark::MarkIcon;
@@ -64,7 +65,7 @@ pub fn Ruler(store: Store, lost: Memo<bool>) -> impl IntoView {
     let rows = move || {
         shown.with(|managers| {
             let mut sorted: Vec<&Manager> = managers.iter().collect();
-            sorted.sort_by(|a, b| {
+            sorted.order_by(|a, b| {
                 let follows = |m: &Manager| m.role != ManagerRole::Leader;
                 follows(a)
                     .cmp(&follows(b))

@@ -4,9 +4,9 @@ use super::View;
 use crate::data::store::Store;
 use crate::pages::nodes::row;
 use crate::pure::event::Mark;
-use crate::pure::nodes::reasoned;
+use crate::pure::nodes::{labels, reasoned};
 use crate::pure::state;
-use crate::pure::{clock, format};
+use crate::pure::{clock, format, route};
 use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, NodeState};
 use leptos::prelude::*;
@@ -122,10 +122,24 @@ pub fn Facts(store: Store, page: View) -> impl IntoView {
             <div><dt>"Session"</dt><dd><a class="title-link" href="/managers">{session}</a></dd><dd class="more-fact">{heard}</dd></div>
             <div><dt>"Lease"</dt><dd><a class="title-link" href="/licence">{lease}</a></dd><dd class="more-fact" title=move || lease_at().map(clock::utc)>{lease_until} {seat}</dd></div>
         </dl>
+        {move || labelled(page.of(labels))}
         {move || page.node.with(|n| n.as_ref().and_then(twice)).map(|(what, text)| view! {
             <p class="cell story notice" data-testid="notice"><MarkIcon mark=Mark::Unreachable /> <strong>{what}</strong> <span>{text}</span></p>
         })}
     }
+}
+
+/// Each label leads to the nodes that have it.
+fn labelled(labels: Vec<String>) -> AnyView {
+    if labels.is_empty() {
+        return ().into_any();
+    }
+    let link = |label: String| {
+        let href = route::address("/nodes", &[("q", &label)]);
+        view! { <a class="tag" href=href>{label}</a> }.into_any()
+    };
+    let links: Vec<_> = labels.into_iter().map(link).collect();
+    view! { <div class="labels" data-testid="labels">"Labels" {links}</div> }.into_any()
 }
 
 /// That two processes use the node's id, at once or in turn.

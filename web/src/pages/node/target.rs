@@ -6,7 +6,7 @@ use crate::pages::nodes::row;
 use crate::pure::event::Mark;
 use crate::pure::rollout::{self, Step};
 use crate::pure::steps::{self, State};
-use crate::pure::{clock, format};
+use crate::pure::{clock, format, standing};
 use crate::ui::mark::MarkIcon;
 use krakend_api::Node;
 use leptos::prelude::*;
@@ -69,13 +69,9 @@ fn body(store: Store, node: &Node) -> impl IntoView + use<> {
             view! { <code title=d>{short}</code> }.into_any()
         })
     };
-    let (desired_generation, desired_digest) = store.fleet.with(|f| {
-        let fleet = f.value.as_ref().and_then(Option::as_ref);
-        (
-            fleet.map(|f| f.generation),
-            fleet.and_then(|f| f.digest.clone()),
-        )
-    });
+    let (desired_generation, desired_digest) = store
+        .of_fleet(|fleet| Some(standing::desired(node, fleet)))
+        .unwrap_or_default();
     let generation = |g: Option<u64>| g.map_or_else(row::none, |g| format::integer(g).into_any());
     view! {
         <table class="table dense plain">

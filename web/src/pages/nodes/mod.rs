@@ -30,6 +30,7 @@ pub struct View {
     pub columns: RwSignal<Vec<Column>>,
     /// Ids of the nodes that are shown, in order.
     pub rows: Memo<Vec<String>>,
+    pub label_keys: Memo<Vec<String>>,
     pub reader: Reader,
 }
 
@@ -53,10 +54,16 @@ pub fn Nodes(store: Store) -> impl IntoView {
         })
     });
     let rows = Memo::new(move |_| held.with(|held| held.rows.clone()));
+    let label_keys = Memo::new(move |_| {
+        store
+            .nodes
+            .with(|n| nodes::label_keys(n.value.as_deref().unwrap_or_default()))
+    });
     let page = View {
         filter,
         order,
-        columns: columns::remembered(),
+        columns: columns::remembered(label_keys),
+        label_keys,
         rows,
         reader,
     };
@@ -101,17 +108,24 @@ fn read_filter(place: &route::Place) -> Filter {
             .into_iter()
             .find(|(_, word)| *word == configuration)
             .map_or(Configuration::Any, |(value, _)| value),
+        group: place.get("group").unwrap_or_default().to_owned(),
     }
 }
 
 /// Puts the filter into the address.
-fn filtered(store: Store, text: &str, state: Option<NodeState>, configuration: Configuration) {
+fn filtered(store: Store, filter: &Filter) {
+    let configuration = filter.configuration;
     let word = Configuration::ALL
         .into_iter()
         .find(|(value, _)| *value == configuration && configuration != Configuration::Any)
         .map_or("", |(_, word)| word);
-    let state = state.map_or("", |s| state::of_node(s).1);
-    let pairs = [("q", text), ("state", state), ("configuration", word)];
+    let state = filter.state.map_or("", |s| state::of_node(s).1);
+    let pairs = [
+        ("q", filter.text.as_str()),
+        ("state", state),
+        ("configuration", word),
+        ("group", &filter.group),
+    ];
     navigation::replace(store, &route::address("/nodes", &pairs));
 }
 
@@ -120,7 +134,7 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
     let set = move |change: &dyn Fn(&mut Filter)| {
         let mut filter = page.filter.get_untracked();
         change(&mut filter);
-        filtered(store, &filter.text, filter.state, filter.configuration);
+        filtered(store, &filter);
     };
     let count = move |state: Option<NodeState>| {
         store.nodes.with(|n| {
@@ -154,20 +168,33 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
     });
     let choices: Vec<(String, String)> = Configuration::ALL
         .iter()
-        .map(|(_, word)| ((*word).to_owned(), (*word).to_owned()))
+        // During a rollout what a node is to serve need not be the newest version.
+        .map(|(_, word)| ((*word).to_owned(), word.replace("newest", "as desired")))
         .collect();
     let choose = move |word: String| {
         let found = Configuration::ALL.into_iter().find(|(_, w)| *w == word);
         set(&|f| f.configuration = found.map_or(Configuration::Any, |(v, _)| v));
     };
+    let grouping = move || {
+        let keys = page.label_keys.get();
+        let mut choices = vec![(String::new(), "none".to_owned())];
+        choices.extend(keys.iter().map(|key| (key.clone(), key.clone())));
+        let chosen = Signal::derive(move || page.filter.with(|f| f.group.clone()));
+        let choose = move |key: String| set(&|f| f.group.clone_from(&key));
+        match keys.is_empty() {
+            true => ().into_any(),
+            false => view! { <Choice label="Group" choices=Signal::stored(choices) chosen choose testid="group" /> }.into_any(),
+        }
+    };
     view! {
         <div class="toolbar">
-            <SearchField placeholder="Filter by id, host, address" text change=move |t: String| set(&|f| f.text = t.to_lowercase()) />
+            <SearchField placeholder="Filter by id, host, address, label" text change=move |t: String| set(&|f| f.text = t.to_lowercase()) />
             <div class="segments states" role="group" aria-label="State">
                 {state_button(None)}
                 {STATES.into_iter().map(|s| state_button(Some(s))).collect_view()}
             </div>
             <Choice label="Configuration" choices=Signal::stored(choices) chosen=configuration choose />
+            {grouping}
             <span class="grow"></span>
             <span class="context" role="status">{move || {
                 let (shown, all) = (page.rows.with(Vec::len), store.nodes.with(|n| n.value.as_ref().map_or(0, Vec::len)));

@@ -5,7 +5,8 @@ use crate::data::store::Store;
 use crate::pages::node_parts::failed_share;
 use crate::pure::columns::Column;
 use crate::pure::event::Mark;
-use crate::pure::nodes::{error_ratio, reasoned, trouble};
+use crate::pure::nodes::{error_ratio, labels, reasoned, trouble};
+use crate::pure::order::Ordered;
 use crate::pure::rollout::{self, Step};
 use crate::pure::state;
 use crate::pure::{chart, clock, format};
@@ -20,7 +21,7 @@ const BAR_PX: f64 = 48.0;
 /// Median p99 of those that report, when there are enough to speak of peers.
 pub fn median(nodes: &[Node]) -> Option<f64> {
     let mut values: Vec<f64> = nodes.iter().filter_map(|n| n.latency_p99_ms).collect();
-    values.sort_by(f64::total_cmp);
+    values.order_by(f64::total_cmp);
     (values.len() >= 3).then(|| values[values.len() / 2])
 }
 
@@ -89,6 +90,8 @@ pub fn runtime(node: &Node) -> String {
 #[derive(Clone, PartialEq)]
 pub struct Peers {
     pub columns: Vec<Column>,
+    /// Key of the label that rows are grouped by: it is the one that is shown then.
+    pub group: String,
     /// Of those that report, when there are enough to speak of peers.
     pub median: Option<f64>,
     /// The largest p99, for the bars.
@@ -234,6 +237,13 @@ fn figure(store: Store, node: &Node, column: Column, peers: &Peers) -> AnyView {
         ),
         Column::Runtime => text("c-runtime", runtime(node)),
         Column::Address => text("c-address", node.gateway_address.clone()),
+        Column::Labels => text(
+            "c-labels",
+            match node.labels.get(&peers.group) {
+                Some(value) => format!("{}={value}", peers.group),
+                None => labels(node).join(", "),
+            },
+        ),
         Column::Program => text("c-program", node.version.clone()),
         Column::Manager => text(
             "c-manager",

@@ -65,6 +65,7 @@ pub fn Table(store: Store, page: View) -> impl IntoView {
             let all = nodes.iter().filter_map(|n| n.latency_p99_ms);
             row::Peers {
                 columns: page.columns.get(),
+                group: page.filter.with(|f| f.group.clone()),
                 median: row::median(nodes),
                 most: all.fold(0.0, f64::max),
             }
@@ -171,12 +172,13 @@ fn sums_row(store: Store, columns: &[Column]) -> AnyView {
 fn sum(store: Store, sums: &Sums, column: Column, running: bool) -> AnyView {
     let content = match column {
         Column::Configuration => store
-            .rollout()
+            .standing()
             .map_or_else(
                 || "no version".to_owned(),
-                |(version, now)| {
-                    let applied = format::of(now.applied.into(), now.total.into());
-                    format!("{applied} on v{version}")
+                |now| {
+                    let applied =
+                        format::of(now.progress.applied.into(), now.progress.total.into());
+                    format!("{applied} on v{}", now.version)
                 },
             )
             .into_any(),

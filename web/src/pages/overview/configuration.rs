@@ -16,11 +16,8 @@ const WIDTH: f64 = 320.0;
 #[component]
 pub fn ConfigurationCell(store: Store) -> impl IntoView {
     let title = move || {
-        let running = store.rollout().filter(|(_, p)| rollout::is_running(p));
-        running.map_or_else(
-            || "Configuration".to_owned(),
-            |(version, _)| format!("Publishing v{version}"),
-        )
+        let going = store.standing().and_then(|now| now.headline());
+        going.map_or_else(|| "Configuration".to_owned(), |(_, what)| what)
     };
     view! {
         <section class="cell" aria-labelledby="configuration-title">
@@ -41,9 +38,12 @@ fn nothing() -> impl IntoView {
 }
 
 fn version(store: Store, newest: &Newest) -> impl IntoView + use<> {
-    let now = store.rollout().map(|(_, progress)| progress);
-    let progress = now.unwrap_or_else(|| newest.rollout.clone());
-    let running = rollout::is_running(&progress);
+    let now = store.standing().unwrap_or_default();
+    let (progress, running) = (now.reached(), now.headline().is_some());
+    let began = now
+        .under_way()
+        .map_or(&newest.published_at, |it| &it.started_at);
+    let began = clock::parse(began);
     let published = clock::parse(&newest.published_at);
     let (number, unit) = if running {
         (
@@ -60,10 +60,10 @@ fn version(store: Store, newest: &Newest) -> impl IntoView + use<> {
                 format::nodes(progress.total)
             )
         };
-        (format!("v{}", newest.number), on)
+        (format!("v{}", now.version), on)
     };
-    let took = progress.took_ms;
-    let time = move || match (took, published) {
+    let took = progress.took_ms.filter(|_| !running);
+    let time = move || match (took, began) {
         (Some(ms), _) => format!("took {}", format::took(ms)),
         (None, Some(at)) if running => format::duration(store.clock_ms.get() - at),
         _ => String::new(),
@@ -75,16 +75,21 @@ fn version(store: Store, newest: &Newest) -> impl IntoView + use<> {
         newest.message.clone()
     };
     let digest = newest.digest.get(..12).unwrap_or(&newest.digest).to_owned();
+    // What follows is of the newest version, so it is named where the nodes serve another.
+    let (about, shown) = match now.failed {
+        Some(failed) if !running => (format!("v{failed}, rolled back"), now.version),
+        _ => ("Message".to_owned(), newest.number),
+    };
     view! {
         <p class="leading">
-            <strong><a class="title-link" href=format!("/configuration/{}", newest.number)>{number}</a></strong>
+            <strong><a class="title-link" href=format!("/configuration/{shown}")>{number}</a></strong>
             <span class="unit">{unit}</span>
             <span class="grow"></span>
             <span class="beside">{time}</span>
         </p>
         {track(&progress)}
         <dl class="pairs">
-            <div><dt>"Message"</dt><dd>{message}</dd></div>
+            <div><dt>{about}</dt><dd>{message}</dd></div>
             <div><dt>"Published"</dt><dd>{when} " by " {newest.author.clone()}</dd></div>
             {if running { verification(store, newest.number).into_any() } else {
                 view! { <div><dt>"Digest"</dt><dd><code title=newest.digest.clone()>{digest}</code></dd></div> }.into_any()

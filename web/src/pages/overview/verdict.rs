@@ -60,7 +60,7 @@ fn linked(store: Store, line: &str) -> AnyView {
 }
 
 fn judge(store: Store) -> Option<Verdict> {
-    let newest = store.rollout();
+    let standing = store.standing();
     let requests_per_s = store.now.get().requests_per_s;
     let fleet = store.fleet_name.get();
     store.status.with(|status| {
@@ -70,7 +70,7 @@ fn judge(store: Store) -> Option<Verdict> {
                 status: status.value.as_ref()?,
                 nodes: nodes.value.as_ref()?,
                 requests_per_s,
-                newest,
+                standing,
                 now_ms: store.clock_ms.get(),
                 zone: store.zone(),
             }))
@@ -143,15 +143,13 @@ fn absent<T: Send + Sync + 'static>(part: RwSignal<Remote<T>>) -> Option<Option<
 
 fn collect(store: Store) -> Vec<attention::Item> {
     let (status, managers, nodes) = (store.status.get(), store.managers.get(), store.nodes.get());
-    let (newest, license) = (store.rollout(), store.license.get());
+    let (standing, license) = (store.standing(), store.license.get());
     attention::items(&attention::Facts {
         fleet: &store.fleet_name.get(),
         status: status.value.as_ref(),
         managers: managers.value.as_deref().unwrap_or_default(),
         nodes: nodes.value.as_deref().unwrap_or_default(),
-        newest: newest
-            .as_ref()
-            .map(|(version, progress)| (*version, progress)),
+        standing: standing.as_ref(),
         license: license.value.as_ref(),
         now_ms: store.clock_ms.get(),
         zone: store.zone(),

@@ -4,6 +4,7 @@ use super::{end, revoking};
 use crate::data::resource;
 use crate::data::store::{Ask, Store};
 use crate::pure::format;
+use crate::pure::order::Ordered;
 use crate::ui::button::{Action, ask};
 use crate::ui::cell;
 use krakend_api::{JoinRole, JoinToken, JoinTokenList, Role};
@@ -26,7 +27,7 @@ fn table(store: Store, list: &JoinTokenList) -> AnyView {
         return view! { <p class="calm">"None. Create one with " <a href="/nodes">"Add node"</a> " or " <a href="/managers">"Add manager"</a> "."</p> }.into_any();
     }
     let mut sorted: Vec<&JoinToken> = list.join_tokens.iter().collect();
-    sorted.sort_by(|a, b| {
+    sorted.order_by(|a, b| {
         let usable = b.usable.cmp(&a.usable);
         usable.then_with(|| a.expires_at.cmp(&b.expires_at))
     });

@@ -7,6 +7,7 @@ use crate::data::api;
 use crate::data::resource;
 use crate::data::store::{Act, Ask, Login, Store};
 use crate::pure::event::Mark;
+use crate::pure::order::Ordered;
 use crate::pure::{clock, format, route, token};
 use crate::ui::button::{Action, ask};
 use crate::ui::cell;
@@ -90,7 +91,7 @@ pub fn Tokens(store: Store) -> impl IntoView {
 
 fn table(store: Store, list: &TokenList) -> impl IntoView + use<> {
     let mut sorted = list.tokens.clone();
-    sorted.sort_by(|a, b| b.role.cmp(&a.role).then_with(|| a.name.cmp(&b.name)));
+    sorted.order_by(|a, b| b.role.cmp(&a.role).then_with(|| a.name.cmp(&b.name)));
     let rows = sorted.into_iter().map(|t| row(store, t)).collect_view();
     view! {
         <table class="table tokens-table" data-testid="tokens">

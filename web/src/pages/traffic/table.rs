@@ -8,6 +8,7 @@ use crate::data::store::Store;
 use crate::pages::node_parts::{error_share, row_link};
 use crate::pages::nodes::row::{none, with_unit};
 use crate::pure::heat::Measure;
+use crate::pure::order::Ordered;
 use crate::pure::{format, series};
 use crate::ui::cell;
 use crate::ui::control::Segments;
@@ -65,15 +66,15 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
     let errors = |e: &EndpointTotals| e.totals.status_5xx;
     let counted = series::bytes_sent(s).is_some();
     match page.order.get() {
-        "errors" => list.sort_by_key(|e| Reverse(errors(e))),
-        "p99" => list.sort_by(|a, b| {
+        "errors" => list.order_by_key(|e| Reverse(errors(e))),
+        "p99" => list.order_by(|a, b| {
             b.latency
                 .p99_ms
                 .unwrap_or(-1.0)
                 .total_cmp(&a.latency.p99_ms.unwrap_or(-1.0))
         }),
-        "bytes" => list.sort_by_key(|e| Reverse(e.totals.bytes_sent)),
-        _ => list.sort_by_key(|e| Reverse(e.totals.requests)),
+        "bytes" => list.order_by_key(|e| Reverse(e.totals.bytes_sent)),
+        _ => list.order_by_key(|e| Reverse(e.totals.requests)),
     }
     let key = |e: &&EndpointTotals| format!("{} {}", e.method, e.endpoint);
     page.endpoints
@@ -90,7 +91,7 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
         .iter()
         .filter_map(|e| e.latency.p99_ms)
         .collect();
-    p99.sort_by(f64::total_cmp);
+    p99.order_by(f64::total_cmp);
     let median = p99.get(p99.len() / 2).copied().unwrap_or(f64::MAX);
     let rows = list
         .into_iter()

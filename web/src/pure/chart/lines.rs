@@ -1,6 +1,7 @@
 //! The lines themselves, and the labels at their ends.
 
 use super::{Axis, DrawnSeries, Sample, Series, polyline};
+use crate::pure::order::Ordered;
 
 /// Stretches of samples that touch each other.
 fn runs(samples: &[Sample]) -> Vec<Vec<(Sample, f64)>> {
@@ -70,7 +71,7 @@ pub(super) fn spread_labels(series: &mut [DrawnSeries], top: f64, bottom: f64) {
         .collect();
     let height = |s: &DrawnSeries| s.end.as_ref().map_or(0.0, |e| e.1);
     // Percentiles are ordered; on equal heights the later series lies higher.
-    order.sort_by(|a, b| {
+    order.order_by(|a, b| {
         height(&series[*a])
             .total_cmp(&height(&series[*b]))
             .then(b.cmp(a))

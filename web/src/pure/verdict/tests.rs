@@ -1,5 +1,7 @@
 use super::*;
 use crate::pure::rollout::tests::node;
+use crate::pure::standing::tests::{nodes, standing, summary};
+use krakend_api::{RolloutPhase, RolloutProgress};
 
 /// Three managers with a leader, all reachable.
 pub(crate) fn status() -> GroupStatus {
@@ -34,13 +36,11 @@ fn judge(status: &GroupStatus, nodes: &[Node]) -> Verdict {
         status,
         nodes,
         requests_per_s: Some(4_812.0),
-        newest: Some((
+        standing: Some(Standing::of(
             1,
-            RolloutProgress {
-                applied: 3,
-                total: 3,
-                ..Default::default()
-            },
+            &RolloutProgress::default(),
+            None,
+            Some(nodes),
         )),
         now_ms: clock::parse("2026-11-17T13:03:12Z").expect("valid"),
         zone: Zone::East(60),
@@ -53,6 +53,42 @@ fn a_healthy_fleet_is_said_in_one_sentence() {
     assert_eq!(verdict.title, "Serving traffic. All 3 nodes are up.");
     assert_eq!(verdict.tone, Tone::Good);
     assert_eq!(verdict.lines[0], "All run v1.");
+}
+
+#[test]
+fn a_rollout_is_told_as_it_stands_and_what_went_back_is_not_said_to_run() {
+    for (phase, switched, told) in [
+        (
+            RolloutPhase::Verifying,
+            1,
+            "Publishing v2: 1 of 3 nodes updated.",
+        ),
+        (
+            RolloutPhase::Paused,
+            1,
+            "v2 is paused: 1 of 3 nodes updated.",
+        ),
+        (
+            RolloutPhase::RolledBack,
+            0,
+            "All run v1. v2 was rolled back.",
+        ),
+    ] {
+        let nodes = nodes(switched);
+        let verdict = Verdict::of(&Facts {
+            fleet: "default",
+            status: &status(),
+            nodes: &nodes,
+            requests_per_s: None,
+            standing: Some(standing(summary(phase), &nodes)),
+            now_ms: 0,
+            zone: Zone::default(),
+        });
+        assert_eq!(
+            (verdict.tone, verdict.lines[0].as_str()),
+            (Tone::Good, told)
+        );
+    }
 }
 
 #[test]
@@ -123,7 +159,7 @@ fn nothing_is_called_serving_without_traffic() {
         status: &status(),
         nodes: &nodes,
         requests_per_s: None,
-        newest: None,
+        standing: None,
         now_ms: 0,
         zone: Zone::default(),
     });

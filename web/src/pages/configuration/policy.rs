@@ -1,0 +1,194 @@
+//! How the fleet's rollouts go, and whether it is frozen.
+
+use crate::data::api::{self, Failure};
+use crate::data::store::{Act, Store};
+use crate::pure::policy::{self, FIELDS};
+use crate::ui::button::Action;
+use crate::ui::control::Segments;
+use crate::ui::dialog::Dialog;
+use gloo_net::http::Method;
+use krakend_api::Role;
+use leptos::prelude::*;
+use leptos::task::spawn_local;
+use serde_json::{Value, json};
+
+/// What is typed and chosen.
+#[derive(Clone, Copy)]
+struct Form {
+    open: RwSignal<bool>,
+    kind: RwSignal<String>,
+    texts: RwSignal<Vec<String>>,
+    /// What the policy that is saved would do.
+    preview: RwSignal<String>,
+    reason: RwSignal<String>,
+    wrong: RwSignal<String>,
+}
+
+/// The policy of the fleet that is shown, with its preview.
+pub async fn read(store: Store) -> Result<Value, Failure> {
+    api::get(&untrack(|| store.fleet_path("policy?consistency=stale"))).await
+}
+
+/// The button, and the dialog that it opens once the policy has been read.
+pub fn dialog(store: Store) -> AnyView {
+    let form = Form {
+        open: RwSignal::new(false),
+        kind: RwSignal::default(),
+        texts: RwSignal::default(),
+        preview: RwSignal::default(),
+        reason: RwSignal::default(),
+        wrong: RwSignal::default(),
+    };
+    let show = move |_| {
+        spawn_local(async move {
+            match read(store).await {
+                Ok(answer) => form.show(&answer),
+                Err(failure) => store.say(failure.text(), true),
+            }
+        });
+    };
+    let label = move || match store.of_fleet(|f| f.freeze.as_ref().map(drop)) {
+        Some(()) => "Policy: frozen".to_owned(),
+        None => "Policy".to_owned(),
+    };
+    view! {
+        <button type="button" class="button" data-testid="policy" aria-haspopup="dialog" on:click=show>{label}</button>
+        <Dialog open=form.open title="Rollout policy" wide=true>{body(store, form)}</Dialog>
+    }
+    .into_any()
+}
+
+impl Form {
+    fn show(self, answer: &Value) {
+        let (kind, texts) = policy::form(answer);
+        self.kind.set(kind.to_owned());
+        self.texts.set(texts);
+        self.preview.set(match policy::preview(answer) {
+            Some((bold, rest)) => format!(
+                "As saved: {} {rest}",
+                bold.replacen("Goes", "a version goes", 1)
+            ),
+            None => "As saved: a version goes to all nodes at once.".to_owned(),
+        });
+        self.reason.set(String::new());
+        self.wrong.set(String::new());
+        self.open.set(true);
+    }
+
+    /// A refusal is told in the dialog, which covers the toasts.
+    fn send(self, store: Store, change: &Act) {
+        let doing = change();
+        spawn_local(async move {
+            match doing.await {
+                Ok(text) => {
+                    self.open.set(false);
+                    store.say(text, false);
+                }
+                Err(failure) => self.wrong.set(failure.text()),
+            }
+        });
+    }
+
+    fn save(self, store: Store) {
+        let kind = self.kind.get_untracked();
+        let (method, body) = match policy::body(&kind, &self.texts.get_untracked()) {
+            _ if kind == "none" => (Method::DELETE, None),
+            Ok(body) => (Method::PUT, Some(body)),
+            Err(wrong) => return self.wrong.set(wrong),
+        };
+        let path = untrack(|| store.fleet_path("policy"));
+        let done = "The policy is saved. It holds from the next rollout on.".to_owned();
+        self.send(store, &api::change(method, path, body, done));
+    }
+
+    fn freeze(self, store: Store, is_frozen: bool) {
+        let reason = json!({ "reason": self.reason.get_untracked().trim() });
+        let (method, body, done) = match is_frozen {
+            true => (Method::DELETE, None, "The fleet is unfrozen."),
+            false => (
+                Method::PUT,
+                Some(reason.to_string()),
+                "The fleet is frozen.",
+            ),
+        };
+        let path = untrack(|| store.fleet_path("freeze"));
+        self.send(store, &api::change(method, path, body, done.to_owned()));
+    }
+}
+
+fn body(store: Store, form: Form) -> AnyView {
+    let kinds = [
+        ("none", "None"),
+        ("recommended", "Recommended"),
+        ("own", "Own values"),
+    ];
+    let choices = kinds.map(|(kind, word)| (kind.to_owned(), word)).to_vec();
+    let fields = move || {
+        let note = match form.kind.get().as_str() {
+            "none" => {
+                return view! { <p class="note">"Every version goes to all nodes at once."</p> }
+                    .into_any();
+            }
+            "recommended" => {
+                "Canary, batches and verification follow from the size of the fleet. What you fill in overrides them."
+            }
+            _ => "What stays empty has its default.",
+        };
+        let fields: Vec<_> = (0..FIELDS.len()).map(|at| field(form, at)).collect();
+        view! { <p class="note">{note}</p> <div class="pair-of-fields">{fields}</div> }.into_any()
+    };
+    view! {
+        <p data-testid="policy-preview">{move || form.preview.get()}</p>
+        <Segments label="Policy" choices chosen=form.kind choose=move |kind| form.kind.set(kind) />
+        {fields}
+        <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.wrong.get()}</p>
+        <div class="dialog-foot">
+            <button type="button" class="button" on:click=move |_| form.open.set(false)>"Cancel"</button>
+            <Action store label="Save policy" need=Role::Operator class="primary" testid="policy-save" run=move || form.save(store) />
+        </div>
+        {freezing(store, form)}
+    }
+    .into_any()
+}
+
+fn field(form: Form, at: usize) -> AnyView {
+    let field = FIELDS[at];
+    let value = form.texts.with_untracked(|texts| texts[at].clone());
+    let set = move |e: web_sys::Event| {
+        form.wrong.set(String::new());
+        form.texts
+            .update(|texts| texts[at] = event_target_value(&e));
+    };
+    let control = if field.choices.is_empty() {
+        view! { <input data-testid=field.key value=value placeholder=field.hint autocomplete="off" /> }.into_any()
+    } else {
+        let all = [("", "default")].iter().chain(field.choices);
+        let options = all.map(|(it, word)| {
+            view! { <option value=*it selected=*it == value>{*word}</option> }.into_any()
+        });
+        let options: Vec<_> = options.collect();
+        view! { <select data-testid=field.key>{options}</select> }.into_any()
+    };
+    view! { <label on:input=set>{field.label} <span class="field">{control}</span></label> }
+        .into_any()
+}
+
+fn freezing(store: Store, form: Form) -> AnyView {
+    let frozen = untrack(|| store.of_fleet(|f| f.freeze.as_ref().map(policy::frozen)));
+    let is_frozen = frozen.is_some();
+    let label = if is_frozen { "Unfreeze" } else { "Freeze" };
+    let (bold, rest) = frozen.unwrap_or_else(|| {
+        let rest = "While the fleet is frozen, pipelines cannot publish. People can, and anybody can roll back.";
+        ("Not frozen.".to_owned(), rest.to_owned())
+    });
+    view! {
+        <div class="freezing">
+            <p><strong>{bold}</strong> " " {rest}</p>
+            <span class="field" hidden=is_frozen>
+                <input data-testid="freeze-reason" aria-label="Reason" placeholder="Reason" maxlength="500" on:input=move |e| form.reason.set(event_target_value(&e)) />
+            </span>
+            <Action store label need=Role::Operator testid="freeze" run=move || form.freeze(store, is_frozen) />
+        </div>
+    }
+    .into_any()
+}

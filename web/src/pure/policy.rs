@@ -1,0 +1,235 @@
+//! A fleet's rollout policy as a form, and what a publication will do under it.
+//!
+//! The answer of `GET .../policy` is read as plain JSON: a form holds texts anyway, and the browser is spared four parsers.
+
+use krakend_api::Freeze;
+use serde_json::Value;
+
+use super::format;
+
+/// Batches whose sizes a sentence names.
+const NAMED: usize = 5;
+
+/// One value of a policy.
+#[derive(Clone, Copy, Debug)]
+pub struct Field {
+    /// Its name in the API.
+    pub key: &'static str,
+    pub label: &'static str,
+    /// Examples, for what is typed.
+    pub hint: &'static str,
+    /// Values and their words, for what is chosen.
+    pub choices: &'static [(&'static str, &'static str)],
+}
+
+const fn typed(key: &'static str, label: &'static str, hint: &'static str) -> Field {
+    Field {
+        key,
+        label,
+        hint,
+        choices: &[],
+    }
+}
+
+/// All of them, in the order of the form.
+pub const FIELDS: [Field; 8] = [
+    typed("canary", "Canary", "e.g. 2, 5% or each:zone"),
+    typed("batches", "Batches", "e.g. 10%,50% or each:1"),
+    typed("max_unavailable", "Away at most", "e.g. 1 or 10%"),
+    typed("verify_s", "Verification, seconds", "e.g. 300"),
+    typed("node_deadline_s", "Deadline of a node, seconds", "e.g. 120"),
+    Field {
+        choices: &[("true", "wait for approval"), ("false", "go on")],
+        ..typed("approval", "After the canary", "")
+    },
+    Field {
+        choices: &[("roll_back", "roll back"), ("halt", "halt")],
+        ..typed("on_failure", "On failure", "")
+    },
+    Field {
+        choices: &[("wait", "wait for traffic"), ("proceed", "go on")],
+        ..typed("when_quiet", "With too few requests", "")
+    },
+];
+
+/// What the form holds: `none`, `recommended` or `own`, and a text for each of [`FIELDS`], empty for the default.
+#[must_use]
+pub fn form(answer: &Value) -> (&'static str, Vec<String>) {
+    let policy = &answer["policy"];
+    let kind = match policy {
+        Value::Null => "none",
+        _ if policy["recommended"] == true => "recommended",
+        _ => "own",
+    };
+    let text = |field: &Field| match &policy[field.key] {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    (kind, FIELDS.iter().map(text).collect())
+}
+
+/// The body that sets what the form holds.
+///
+/// # Errors
+/// Seconds that are no number. The managers judge the rest.
+pub fn body(kind: &str, texts: &[String]) -> Result<String, String> {
+    let mut policy = serde_json::Map::new();
+    policy.insert("recommended".to_owned(), (kind == "recommended").into());
+    for (field, text) in FIELDS.iter().zip(texts) {
+        let value = match text.trim() {
+            "" => continue,
+            text if field.key == "approval" => Value::from(text == "true"),
+            text if field.key.ends_with("_s") => match text.parse::<u64>() {
+                Ok(seconds) => seconds.into(),
+                Err(_) => {
+                    let label = field.label;
+                    return Err(format!("{label}: write a whole number, {}.", field.hint));
+                }
+            },
+            text => text.into(),
+        };
+        policy.insert(field.key.to_owned(), value);
+    }
+    Ok(Value::Object(policy).to_string())
+}
+
+/// What a rollout would do if it began now, as the part in bold and the rest. Nothing where it goes to all nodes at once.
+#[must_use]
+pub fn preview(answer: &Value) -> Option<(String, String)> {
+    let (preview, rules) = (&answer["preview"], &answer["preview"]["rules"]);
+    let sizes = preview["batches"].as_array()?.iter();
+    let sizes: Vec<u64> = sizes.filter_map(Value::as_u64).collect();
+    let seconds = |value: &Value| value.as_i64().filter(|s| *s > 0).map(|s| s * 1_000);
+    let takes = seconds(&preview["duration_s"]).map_or_else(String::new, |ms| {
+        format!(", and takes at least {}", format::duration(ms))
+    });
+    let (nodes, steps) = (sizes.iter().sum(), sizes.len() as u64);
+    let (nodes, steps) = (format::count(nodes, "node"), format::count(steps, "step"));
+    let mut rest = "All nodes check it first".to_owned();
+    let has_canary = rules["has_canary"] == true;
+    for (at, size) in sizes.iter().take(NAMED).enumerate() {
+        rest += match at {
+            0 if has_canary => ". It goes to a canary of ",
+            0 => ". It goes to ",
+            _ => ", then ",
+        };
+        rest += &format::integer(*size);
+    }
+    rest += if sizes.len() > NAMED {
+        ", and so on."
+    } else {
+        "."
+    };
+    if let Some(ms) = seconds(&rules["verify_s"]) {
+        rest += &format!(" Each step is verified for {}.", format::duration(ms));
+    }
+    if has_canary && rules["approval"] == true {
+        rest += " After the canary it waits for approval.";
+    }
+    rest += match rules["on_failure"] == "halt" {
+        true => " A failure halts it.",
+        false => " A failure rolls it back.",
+    };
+    Some((format!("Goes to {nodes} in {steps}{takes}."), rest))
+}
+
+/// Who froze the fleet and why, as the part in bold and the rest.
+#[must_use]
+pub fn frozen(freeze: &Freeze) -> (String, String) {
+    let why = match freeze.reason.as_str() {
+        "" => ".".to_owned(),
+        reason => format!(": \u{201c}{reason}\u{201d}."),
+    };
+    (
+        format!("{} froze this fleet{why}", freeze.by),
+        "Pipelines cannot publish; people can.".to_owned(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use krakend_api::{
+        FleetPolicy, OnFailure, RolloutPolicy, RolloutPreview, RolloutRules, WhenQuiet,
+    };
+
+    fn answer(policy: Option<RolloutPolicy>, preview: Option<RolloutPreview>) -> Value {
+        let answer = FleetPolicy {
+            fleet: "default".to_owned(),
+            policy,
+            freeze: None,
+            preview,
+        };
+        serde_json::to_value(answer).expect("JSON")
+    }
+
+    #[test]
+    fn a_policy_that_is_shown_and_saved_stays_as_it_was() {
+        let own = RolloutPolicy {
+            recommended: false,
+            canary: Some("2".to_owned()),
+            batches: Some("10%,50%".to_owned()),
+            max_unavailable: Some("1".to_owned()),
+            verify_s: Some(0),
+            on_failure: Some(OnFailure::Halt),
+            approval: Some(false),
+            node_deadline_s: Some(30),
+            when_quiet: Some(WhenQuiet::Proceed),
+        };
+        let recommended = RolloutPolicy {
+            recommended: true,
+            approval: Some(true),
+            ..RolloutPolicy::default()
+        };
+        for policy in [own, recommended] {
+            let (kind, texts) = form(&answer(Some(policy.clone()), None));
+            let sent = body(kind, &texts).expect("it is right");
+            assert_eq!(
+                serde_json::from_str::<RolloutPolicy>(&sent).ok(),
+                Some(policy)
+            );
+        }
+        assert_eq!(form(&answer(None, None)).0, "none");
+    }
+
+    #[test]
+    fn seconds_that_are_no_number_are_told_by_their_field() {
+        let texts = ["", "", "", "5m"].map(str::to_owned);
+        let told = body("own", &texts).expect_err("it is wrong");
+        assert_eq!(
+            told,
+            "Verification, seconds: write a whole number, e.g. 300."
+        );
+    }
+
+    #[test]
+    fn a_publication_says_what_it_touches_and_how_long_it_takes() {
+        let of = |batches: Vec<u32>| {
+            let rules = RolloutRules {
+                has_canary: true,
+                max_unavailable: 1,
+                verify_s: 300,
+                on_failure: OnFailure::RollBack,
+                approval: true,
+                node_deadline_s: 120,
+                when_quiet: WhenQuiet::Wait,
+            };
+            let told = RolloutPreview {
+                rules,
+                batches,
+                duration_s: 600,
+            };
+            preview(&answer(None, Some(told))).expect("it is staged")
+        };
+        let (bold, rest) = of(vec![1, 4, 7]);
+        assert_eq!(
+            bold,
+            "Goes to 12 nodes in 3 steps, and takes at least 10 min."
+        );
+        assert!(rest.contains("a canary of 1, then 4, then 7. Each step is verified for 5 min."));
+        assert!(rest.ends_with("waits for approval. A failure rolls it back."));
+        assert!(of(vec![1; 100]).1.len() < 250);
+        assert_eq!(preview(&answer(None, None)), None);
+    }
+}

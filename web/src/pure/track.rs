@@ -1,0 +1,301 @@
+//! The track of a staged rollout: its columns and rows, and new against old. Bounded, whatever the fleet's size.
+
+use krakend_api::{
+    ComparedSide, NodeState, RolloutBatch, RolloutChange, RolloutNode, RolloutPhase, RolloutStep,
+    RolloutSummary,
+};
+use serde::Deserialize;
+
+use super::event::Mark;
+use super::{clock, format, state};
+
+/// More batches than these are folded around the one at work.
+const COLUMNS: usize = 8;
+const ROWS: usize = 6;
+const ENDPOINTS: usize = 3;
+/// An endpoint is told where a share of its answers differs by this much, or its p99 by this factor and these milliseconds.
+const SHARE_APART: f64 = 0.01;
+const SLOWER: (f64, f64) = (1.3, 20.0);
+
+/// What the track needs of a `StagedRollout` besides its summary. Reading a flattened type would cost the browser a second parser.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+pub struct Plan {
+    pub rules: Rules,
+    pub urgent: Option<String>,
+    pub batch: u32,
+    pub verifying_until: Option<String>,
+    pub batches: Vec<RolloutBatch>,
+}
+
+/// The same of its rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct Rules {
+    pub has_canary: bool,
+    pub max_unavailable: u32,
+}
+
+/// One batch, or several that are folded.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Column {
+    pub title: String,
+    pub note: String,
+    /// Share of its nodes that have the change, from 0 to 1.
+    pub done: f64,
+    pub rows: Vec<Row>,
+    /// The nodes that have no row, counted; empty where all have one.
+    pub more: String,
+}
+
+/// One node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Row {
+    pub id: String,
+    pub name: String,
+    pub mark: Mark,
+    pub word: String,
+    pub time: String,
+    pub refusal: Option<String>,
+}
+
+/// New against old, of all requests or of one endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    pub title: String,
+    /// What is measured, its value on the new side, and the rest of the phrase.
+    pub figures: Vec<[String; 3]>,
+}
+
+/// Trouble first.
+const STEPS: [(RolloutStep, Mark, &str); 8] = [
+    (RolloutStep::Refused, Mark::Refused, "refused"),
+    (RolloutStep::Held, Mark::Held, "held"),
+    (RolloutStep::LeftOut, Mark::Removed, "left out"),
+    (RolloutStep::RollingBack, Mark::Applying, "rolling back"),
+    (RolloutStep::Applying, Mark::Applying, "applying"),
+    (RolloutStep::Pending, Mark::Pending, "pending"),
+    (RolloutStep::RolledBack, Mark::RolledBack, "rolled back"),
+    (RolloutStep::Applied, Mark::Applied, "applied"),
+];
+
+/// Mark and word of a step. Nothing is pending in a rollout that goes no further.
+fn told(step: RolloutStep, phase: RolloutPhase) -> (Mark, &'static str) {
+    let found = STEPS.iter().find(|it| it.0 == step);
+    let ended = phase.is_over() || phase == RolloutPhase::RollingBack;
+    match found {
+        Some(_) if step == RolloutStep::Pending && ended => (Mark::Dot, "untouched"),
+        Some((_, mark, word)) => (*mark, word),
+        None => (Mark::Dot, ""),
+    }
+}
+
+/// `7 applied, 2 applying, 1 held`.
+fn counted(nodes: &[&RolloutNode], phase: RolloutPhase) -> String {
+    let mut parts = Vec::new();
+    for (step, ..) in STEPS.iter().rev() {
+        let count = nodes.iter().filter(|n| n.step == *step).count() as u64;
+        if count > 0 {
+            parts.push(format!(
+                "{} {}",
+                format::integer(count),
+                told(*step, phase).1
+            ));
+        }
+    }
+    parts.join(", ")
+}
+
+fn nodes(batches: &[RolloutBatch]) -> Vec<&RolloutNode> {
+    batches.iter().flat_map(|batch| &batch.nodes).collect()
+}
+
+/// A manager's message as a sentence. One that begins with a version or a node's name keeps its spelling.
+#[must_use]
+pub fn sentence(message: &str) -> String {
+    let text = message.trim_end_matches('.').to_owned() + ".";
+    let mut first = text.chars().take_while(|c| !" ,:;".contains(*c));
+    match first.all(|c| c.is_ascii_alphabetic()) {
+        true => format::sentence(&text),
+        false => text,
+    }
+}
+
+/// How long it has run, or took.
+#[must_use]
+pub fn time(rollout: &RolloutSummary, now_ms: i64) -> String {
+    let began = clock::parse(&rollout.started_at).unwrap_or(now_ms);
+    match rollout.ended_at.as_deref().and_then(clock::parse) {
+        Some(ended) => format!("took {}", format::duration(ended - began)),
+        None => format::duration(now_ms - began),
+    }
+}
+
+impl Plan {
+    /// All nodes by their steps.
+    #[must_use]
+    pub fn counts(&self, phase: RolloutPhase) -> String {
+        counted(&nodes(&self.batches), phase)
+    }
+
+    /// A column a batch. Of many, the first, the one at work and the next keep theirs.
+    #[must_use]
+    pub fn columns(&self, phase: RolloutPhase, now_ms: i64) -> Vec<Column> {
+        let (all, at) = (self.batches.len(), self.batch as usize);
+        let (mut out, mut from) = (Vec::new(), 0);
+        for to in 1..=all {
+            if all <= COLUMNS || to == 1 || to == all || (at..=at + 2).contains(&to) {
+                out.push(self.column(from, to, phase, now_ms));
+                from = to;
+            }
+        }
+        out
+    }
+
+    fn column(&self, from: usize, to: usize, phase: RolloutPhase, now_ms: i64) -> Column {
+        let mut all = nodes(&self.batches[from..to]);
+        let count = all.len();
+        if count > ROWS {
+            let of = |step| all.iter().copied().filter(move |n| n.step == step);
+            all = STEPS.iter().flat_map(|it| of(it.0)).collect();
+        }
+        let (shown, rest) = all.split_at(count.min(ROWS));
+        let first = usize::from(!self.rules.has_canary);
+        let applied = all.iter().filter(|n| n.step == RolloutStep::Applied);
+        Column {
+            title: match (from + first, to - 1 + first) {
+                (0, _) => "Canary".to_owned(),
+                (a, b) if a == b => format!("Batch {a}"),
+                (a, b) => format!("Batches {a} to {b}"),
+            },
+            note: format::count(count as u64, "node") + &self.note(to - 1, phase, now_ms),
+            done: applied.count() as f64 / count.max(1) as f64,
+            rows: shown.iter().map(|n| row(n, phase, now_ms)).collect(),
+            more: match rest {
+                [] => String::new(),
+                rest => format!("and {}", counted(rest, phase)),
+            },
+        }
+    }
+
+    fn note(&self, at: usize, phase: RolloutPhase, now_ms: i64) -> String {
+        let batch = &self.batches[at];
+        let until = self.verifying_until.as_deref().and_then(clock::parse);
+        let left = until.map(|until| until - now_ms).filter(|ms| *ms >= 1_000);
+        let most = self.rules.max_unavailable;
+        let word = match (phase, left) {
+            _ if batch.passed && batch.comparison.is_some() => "verified",
+            _ if batch.passed => "done",
+            _ if at != self.batch as usize => return String::new(),
+            (RolloutPhase::Verifying, Some(ms)) => {
+                return format!(", {} to verify", format::duration(ms));
+            }
+            (RolloutPhase::Canary | RolloutPhase::Rolling, _) => {
+                return match batch.nodes.len() > most as usize {
+                    true => format!(", at most {most} at once"),
+                    false => String::new(),
+                };
+            }
+            _ => super::standing::phase(phase).1,
+        };
+        format!(", {word}")
+    }
+
+    /// The newest comparison: all requests, then the endpoints that differ.
+    #[must_use]
+    pub fn lines(&self, rollout: &RolloutSummary) -> Vec<Line> {
+        let newest = self
+            .batches
+            .iter()
+            .rev()
+            .find_map(|b| b.comparison.as_ref());
+        let Some(it) = newest else {
+            return Vec::new();
+        };
+        let (new, old) = match rollout.change {
+            RolloutChange::Version => (
+                format!("on v{}", rollout.version),
+                format!("on v{}", rollout.from_version),
+            ),
+            _ => ("on switched nodes".to_owned(), "on others".to_owned()),
+        };
+        let old = if it.against_before { "before" } else { &old };
+        let line = |title, a: &ComparedSide, b: &ComparedSide| Line {
+            title,
+            figures: figures(a, b)
+                .into_iter()
+                .map(|(name, a, b)| [name.to_owned(), a, format!("{new}, {b} {old}")])
+                .collect(),
+        };
+        let span = clock::parse(&it.until).zip(clock::parse(&it.since));
+        let span = format::duration(span.map_or(0, |(until, since)| until - since));
+        let mut out = vec![line(format!("Verification, {span}"), &it.new, &it.old)];
+        let few = if it.quiet { "too few to judge by" } else { "" };
+        let requests = format::count(it.new.requests, "request");
+        out[0]
+            .figures
+            .push([requests + " " + &new, few.to_owned(), String::new()]);
+        let differing = it.endpoints.iter().filter(|e| differs(&e.new, &e.old));
+        for e in differing.take(ENDPOINTS) {
+            out.push(line(format!("{} {}", e.method, e.endpoint), &e.new, &e.old));
+        }
+        out
+    }
+}
+
+fn row(node: &RolloutNode, phase: RolloutPhase, now_ms: i64) -> Row {
+    let (mark, word) = told(node.step, phase);
+    let ordered = node.ordered_at.as_deref().and_then(clock::parse);
+    Row {
+        id: node.id.clone(),
+        name: node.name.clone(),
+        mark,
+        word: match node.node_state {
+            NodeState::Active => word.to_owned(),
+            silent => format!("{word}, {}", state::of_node(silent).1),
+        },
+        time: match (node.step, node.took_ms, ordered) {
+            (RolloutStep::Applied, Some(ms), _) => format::took(ms),
+            (RolloutStep::Applying, _, Some(at)) => format::duration(now_ms - at),
+            _ => String::new(),
+        },
+        refusal: node.refusal.clone(),
+    }
+}
+
+/// Errors, 4xx and rejections as shares; nothing without a request.
+fn shares(side: &ComparedSide) -> [f64; 3] {
+    [side.errors, side.client_errors, side.rejections].map(|n| n as f64 / side.requests as f64)
+}
+
+fn differs(new: &ComparedSide, old: &ComparedSide) -> bool {
+    let (a, b) = (shares(new), shares(old));
+    // An endpoint that only the new side has is held against no failures.
+    let apart = |at: usize| (a[at] - b[at].max(0.0)).abs() >= SHARE_APART;
+    let p99 = new.p99_ms.zip(old.p99_ms);
+    (0..3).any(apart) || p99.is_some_and(|(a, b)| a > SLOWER.0 * b && a > b + SLOWER.1)
+}
+
+fn figures(new: &ComparedSide, old: &ComparedSide) -> Vec<(&'static str, String, String)> {
+    let (a, b) = (shares(new), shares(old));
+    let share = |ratio: f64| match ratio.is_finite() {
+        true => format::percent(ratio) + " %",
+        false => format::NO_DATA.to_owned(),
+    };
+    let mut out = Vec::new();
+    if new.requests == 0 {
+        return out;
+    }
+    for (at, name) in ["errors", "4xx", "401, 403, 429"].into_iter().enumerate() {
+        // Rejections are among the 4xx. They matter where they vanish.
+        if at < 2 || b[at] - a[at] >= SHARE_APART {
+            out.push((name, share(a[at]), share(b[at])));
+        }
+    }
+    if new.p99_ms.is_some() {
+        let p99 = |side: &ComparedSide| format::latency_text(side.p99_ms);
+        out.push(("p99", p99(new), p99(old)));
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests;
