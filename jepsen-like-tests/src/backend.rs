@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -19,6 +19,9 @@ use tokio::task::JoinHandle;
 
 /// How long `/slow` takes.
 pub const SLOW: Duration = Duration::from_millis(1_000);
+
+/// What `/large/…` answers.
+static LARGE: [u8; 1 << 20] = [0; 1 << 20];
 
 /// A running backend; ends when dropped.
 #[derive(Debug)]
@@ -33,6 +36,7 @@ struct State {
     /// By first part of the path (`/users`).
     calls: BTreeMap<String, u64>,
     slow_in_flight: usize,
+    is_failing: bool,
 }
 
 impl Backend {
@@ -62,6 +66,11 @@ impl Backend {
     /// Calls so far, by first part of the path.
     pub fn calls(&self) -> BTreeMap<String, u64> {
         lock(&self.state).calls.clone()
+    }
+
+    /// Whether every call gets 503.
+    pub fn set_failing(&self, is_failing: bool) {
+        lock(&self.state).is_failing = is_failing;
     }
 
     /// Calls of `/slow` that wait for their answer now.
@@ -101,7 +110,14 @@ async fn answer(
     request: Request<Incoming>,
     state: Arc<Mutex<State>>,
 ) -> Result<Response<Full<Bytes>>, hyper::http::Error> {
-    let mut parts = request.uri().path().trim_start_matches('/').splitn(2, '/');
+    let (head, body) = request.into_parts();
+    // An answer before the body's end would end the connection.
+    let _ = body.collect().await;
+    if head.uri.path().starts_with("/large/") {
+        let cacheable = Response::builder().header(CACHE_CONTROL, "max-age=3600");
+        return cacheable.body(Full::new(Bytes::from_static(&LARGE)));
+    }
+    let mut parts = head.uri.path().trim_start_matches('/').splitn(2, '/');
     let (kind, rest) = (
         parts.next().unwrap_or_default(),
         parts.next().unwrap_or_default(),
@@ -113,6 +129,7 @@ async fn answer(
         lock(&state).slow_in_flight -= 1;
     }
     let (status, body) = match document(kind, rest) {
+        _ if lock(&state).is_failing => (StatusCode::SERVICE_UNAVAILABLE, json!({})),
         Some(body) => (StatusCode::OK, body),
         None => (StatusCode::NOT_FOUND, json!({"error": "no such document"})),
     };

@@ -46,7 +46,7 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     let bin_dir = build::bin_dir()?;
     if !bin_dir.join(MANAGER).exists() {
         eprintln!(
-            "The first run builds everything: allow up to 20 minutes on two cores. Later runs start in seconds."
+            "The first run builds everything: allow about 12 minutes on two cores. Later runs start in seconds."
         );
     }
     step("[1/4] checking the tools");

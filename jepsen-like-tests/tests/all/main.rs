@@ -10,6 +10,7 @@ mod group;
 mod operator;
 mod page;
 mod pool;
+mod staged;
 mod traffic;
 
 mod access;
@@ -63,6 +64,8 @@ mod prometheus;
 mod reads_and_writes;
 mod recover_crash;
 mod reload;
+mod rollouts;
+mod rollouts_judged;
 mod scheduled_backups;
 mod seat_faults;
 mod seats;

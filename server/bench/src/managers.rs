@@ -153,6 +153,23 @@ impl Managers {
         Ok(self.nodes_by_state().await?.nodes_active)
     }
 
+    /// Publishes the default fleet's next version.
+    ///
+    /// # Errors
+    /// It is refused.
+    pub async fn publish(&self, parent: &str, document: Bytes) -> Result<()> {
+        let mut connection = self.connection(self.leader().await?)?;
+        let (path, etag) = ("/v1/fleets/default/versions", format!("\"{parent}\""));
+        let sent = connection.send(
+            Method::POST,
+            path,
+            Some(("if-match", &etag)),
+            document,
+            REQUEST_LIMIT,
+        );
+        sent.await?.ok().map(drop)
+    }
+
     /// Nodes that the leader shows as down.
     ///
     /// # Errors

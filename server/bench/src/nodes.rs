@@ -4,6 +4,7 @@
 
 mod node;
 mod pool;
+mod publishing;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 use node::{Node, enrol, hello};
 use pool::{PoolReport, Seat, SharedPool};
+use publishing::PublishingReport;
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -56,6 +58,7 @@ pub struct NodesReport {
     /// Of each manager, with all nodes at rest, in percent of one processor.
     pub cpu_percent: Vec<f64>,
     pub rest_s: f64,
+    pub publishing: PublishingReport,
     /// From the moment at which a tenth of the nodes dies, all at once, until the group shows these and no others as gone.
     pub gone_s: f64,
     /// From their return until all are active.
@@ -155,6 +158,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
     let gossip = gossip.map(|begun| begun.end());
     let (gone_s, back_s) = crowd.die_and_return(&mut managers).await?;
     let memory_mb = managers.members().memory_mb()?;
+    let publishing = publishing::measure(&managers, arguments.nodes).await?;
     let (restarted_s, restarted_mb) = restart(&mut managers).await?;
     Ok(NodesReport {
         nodes: arguments.nodes,
@@ -166,6 +170,7 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
         memory_mb,
         cpu_percent: cpu_percent.collect(),
         rest_s,
+        publishing,
         gone_s,
         back_s,
         restarted_s,
@@ -402,7 +407,7 @@ impl NodesReport {
             None => "none".into(),
         };
         format!(
-            "{} simulated nodes, three managers{build}\nenrolled     {:.0} a second\nall active   {:.1} s after all began to join ({:.0} a second)\ngossip       {gossip}\na tenth dies {:.1} s until it is gone, {:.1} s from its return until all are active\nmemory       {} MiB\nprocessor    {} % of one, over {:.0} s at rest\nrestart      ready after {:.1} s, with {:.0} MiB",
+            "{} simulated nodes, three managers{build}\nenrolled     {:.0} a second\nall active   {:.1} s after all began to join ({:.0} a second)\ngossip       {gossip}\na tenth dies {:.1} s until it is gone, {:.1} s from its return until all are active\nmemory       {} MiB\nprocessor    {} % of one, over {:.0} s at rest\nrestart      ready after {:.1} s, with {:.0} MiB\npublication  on all nodes after {} ms (median of {}; slowest {} ms)",
             self.nodes,
             self.enrolled_per_s,
             self.all_active_s,
@@ -413,7 +418,10 @@ impl NodesReport {
             list(&self.cpu_percent),
             self.rest_s,
             self.restarted_s,
-            self.restarted_mb
+            self.restarted_mb,
+            self.publishing.median_ms,
+            self.publishing.publications,
+            self.publishing.slowest_ms,
         )
     }
 }

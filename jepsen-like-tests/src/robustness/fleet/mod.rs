@@ -1,10 +1,11 @@
-//! Nodes beside the managers, for the workloads `seats`, `lifecycle` and `lease`: real `krakend-node` processes on hosts of their own,
+//! Nodes beside the managers, for the workloads `seats`, `lifecycle`, `lease` and `rollout`: real `krakend-node` processes on hosts of their own,
 //! what is done to them, and whether the group's word on them comes to be true.
 
 mod converge;
 mod leases;
 mod machine;
 mod plan;
+mod rollouts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,6 +28,7 @@ use plan::{NodeFault, NodeStep, Scope, losses, plan};
 
 pub use machine::{Common, NodeMachine};
 pub use plan::moves_clocks;
+pub use rollouts::Rollouts;
 
 /// Nodes of a run.
 const NODES: usize = 10;
@@ -70,7 +72,12 @@ struct Done {
 
 /// How many hosts the workloads need for nodes.
 pub fn hosts(workloads: &[Workload]) -> usize {
-    let wanted = [Workload::Seats, Workload::Lifecycle, Workload::Lease];
+    let wanted = [
+        Workload::Seats,
+        Workload::Lifecycle,
+        Workload::Lease,
+        Workload::Rollout,
+    ];
     match workloads.iter().any(|it| wanted.contains(it)) {
         true => NODES,
         false => 0,

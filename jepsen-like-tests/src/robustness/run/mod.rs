@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use tokio_util::sync::CancellationToken;
 
 use super::checker::{self, Finding};
-use super::fleet::{self, Fleet};
+use super::fleet::{self, Fleet, Rollouts};
 use super::history::{Clock, Recorder};
 use super::host::{Lab, LabError, Machine, WallClock};
 use super::nemesis::{Hands, Kind, Nemesis, hosts, plan};
@@ -149,6 +149,13 @@ async fn under_faults(
     let readers = start_readers(options, clients, from, &all_stop);
     let supervised = tokio::spawn(hands.clone().supervise(clock, all_stop.clone()));
     let nemeses = possible(options, hands, packets.is_some()).await;
+    let rollouts = match fleet.filter(|_| options.workloads.contains(&Workload::Rollout)) {
+        Some(fleet) => Some(Rollouts::prepare(fleet).await?),
+        None => None,
+    };
+    let _rolling = rollouts
+        .as_ref()
+        .map(|it| it.start(&clients_stop, &all_stop));
     let began = clock.now_ns();
     let tasks = workload::start(&options.workloads, clients, options.seed, &clients_stop);
     let (fleet_stop, trouble) = (CancellationToken::new(), fleet);
@@ -194,6 +201,9 @@ async fn under_faults(
     let mut of_nodes = Vec::new();
     if let Some(fleet) = fleet {
         fleet.heal().await?;
+        if let Some(rollouts) = &rollouts {
+            of_nodes.push(rollouts.end().await);
+        }
         of_nodes.push(fleet.converge().await?);
         if fleet.seen_leases().is_some() {
             of_nodes.push(fleet.licensed_again().await);
@@ -233,6 +243,16 @@ async fn under_faults(
             of_nodes.push(checker::leases(&seen, fleet::LEASE_MS));
         }
         fleet.write(&options.dir)?;
+    }
+    if let Some((rollouts, stream)) = rollouts.zip(at_end.streams.first()) {
+        let events = stream
+            .events
+            .iter()
+            .map(|it| (it.kind.as_str(), it.message.as_str()));
+        of_nodes.push(checker::rollouts(
+            &rollouts.looks(),
+            &events.collect::<Vec<_>>(),
+        ));
     }
     findings.extend(of_nodes);
     let operations = recorder.operations();

@@ -37,6 +37,9 @@ pub enum Workload {
     /// Clients that stay with one manager each and wait for nobody: most reads reach a manager just when it may have been
     /// deposed. Only when it is named.
     Readers,
+    /// Staged rollouts over ten nodes: none obeys an older order, no step is taken twice, and the last rollout ends. Only when it is
+    /// named, and not with `seats`.
+    Rollout,
 }
 
 const REGISTER_CLIENTS: usize = 5;

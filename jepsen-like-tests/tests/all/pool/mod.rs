@@ -1,6 +1,7 @@
 //! Real nodes of a group, each with a directory of its own.
 #![allow(dead_code)]
 
+mod own;
 mod wrapped;
 
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use krakend_domain::{EndpointSample, MINUTE_MS, Sample, Sketch};
 use krakend_proto::encode_sample;
@@ -155,6 +155,9 @@ impl Node {
                                 say(counting.kept(self.kept))?;
                             }
                         }
+                        Some(In::Desired(order)) if order.number > 0 => {
+                            say(fetched(&mut connection, order).await?)?;
+                        }
                         Some(In::GossipKeys(ring)) => {
                             if let Some(seat) = &mut seat {
                                 seat.take_keys(&ring)?;
@@ -177,6 +180,25 @@ impl Node {
             }
         }
     }
+}
+
+/// Downloads the version, and acknowledges it as a gateway that takes no time would.
+async fn fetched(connection: &mut Connection, order: wire::Desired) -> Result<Out> {
+    let digest = order.digest.clone();
+    let chunks = connection.client.download(wire::DownloadRequest { digest });
+    let (mut chunks, mut bytes) = (chunks.await?.into_inner(), 0);
+    while let Some(chunk) = chunks.message().await? {
+        bytes += chunk.data.len() as u64;
+    }
+    ensure!(bytes == order.size_bytes, "the document is not whole");
+    Ok(Out::Acknowledgement(wire::Acknowledgement {
+        epoch: order.epoch,
+        generation: order.generation,
+        number: order.number,
+        digest: order.digest,
+        rendered_digest: order.body_sha256,
+        refusal: String::new(),
+    }))
 }
 
 impl Counting {

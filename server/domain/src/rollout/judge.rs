@@ -282,9 +282,8 @@ fn differences(of: &Subject, pair: &Pair) -> Vec<Reason> {
     if new.dwarfs(old, MORE_CLIENT_ERRORS) && !mends {
         found.push(Reason::ClientErrors { of: of(), new, old });
     }
-    // Where next to nobody was let in, letting them in is the fix.
     let [old, new] = shares(figures, |it| it.rejections);
-    if old.dwarfs(new, MORE_ERRORS) && old.part() < 0.99 {
+    if old.dwarfs(new, MORE_ERRORS) {
         found.push(Reason::RejectionsGone { of: of(), new, old });
     }
     found.extend(

@@ -6,6 +6,7 @@ mod members;
 mod observe;
 mod pruning;
 mod reach;
+mod rollouts;
 mod seeds;
 mod troubles;
 
@@ -40,6 +41,7 @@ use seeds::Seeds;
 pub use left_out::{alarm as left_out_alarm, left_out};
 pub use members::changed;
 pub use reach::stay_reachable;
+pub use rollouts::drive_rollouts;
 pub use troubles::report_troubles;
 
 const STEP: Duration = Duration::from_millis(250);

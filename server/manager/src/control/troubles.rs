@@ -17,13 +17,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Alarms quote paths and reasons of any length.
 const MAX_MESSAGE_CHARS: usize = 1_000;
 /// These begin and end with events of their own.
-const HAVE_EVENTS: [&str; 6] = [
+const HAVE_EVENTS: [&str; 8] = [
     "backup-failing",
     "clock-held",
     "clock-off",
     "drift",
     "gossip-blocked",
     "license-unverified",
+    "rollout-halted",
+    "rollout-paused",
 ];
 
 /// Finds all alarms. That may compute for a while.

@@ -247,9 +247,10 @@ impl Caller {
             return Ok(());
         };
         let fleet = match command.plain() {
-            Command::Publish(publication) | Command::PublishStaged { publication, .. } => {
-                Some(&publication.fleet)
-            }
+            Command::SetPolicy { fleet, .. }
+            | Command::SetFreeze { fleet, .. }
+            | Command::BeginRollout { fleet, .. }
+            | Command::SteerRollout { fleet, .. } => Some(fleet),
             Command::CreateJoinToken(record) if record.role == JoinRole::Node => {
                 Some(&record.fleet)
             }
@@ -263,7 +264,7 @@ impl Caller {
                 let token = token.filter(|token| token.role == JoinRole::Node);
                 token.map(|token| &token.fleet)
             }
-            _ => None,
+            command => command.publication().map(|it| &it.fleet),
         };
         self.within(scope, fleet)
     }

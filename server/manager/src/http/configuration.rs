@@ -12,7 +12,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    Applied, ClusterState, Digest, FleetName, Publication, Rejected, Role, Topic,
+    Applied, ClusterState, Digest, FleetName, How, Publication, Rejected, Role, Topic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -27,6 +27,8 @@ use super::{
     present,
     problem::Failure,
     read::{Read, answer, view},
+    rollout,
+    staged::how::{self, HowQuery},
     threads::blocking,
     write::{self, Refused, Written},
 };
@@ -54,7 +56,7 @@ pub struct PublishQuery {
     message: String,
 }
 
-/// Query of the version list.
+/// Query of the lists of versions and of rollouts.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ListQuery {
@@ -62,6 +64,29 @@ pub struct ListQuery {
     cursor: Option<u64>,
     #[param(ignore)]
     limit: Option<usize>,
+}
+
+impl ListQuery {
+    /// One page of records that come with the highest number first, and the cursor of the next.
+    pub fn page<R>(
+        &self,
+        all: impl Iterator<Item = R>,
+        number: impl Fn(&R) -> u64,
+    ) -> (Vec<R>, Option<String>) {
+        let limit = self.limit.unwrap_or(100).clamp(1, 1_000);
+        let before = self.cursor.unwrap_or(u64::MAX);
+        let mut page: Vec<_> = all
+            .filter(|it| number(it) < before)
+            .take(limit + 1)
+            .collect();
+        let more = page.len() > limit;
+        page.truncate(limit);
+        let next = page
+            .last()
+            .filter(|_| more)
+            .map(|it| number(it).to_string());
+        (page, next)
+    }
 }
 
 /// Versions, newest first
@@ -86,23 +111,13 @@ pub async fn list(
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[Topic::Versions]).await?;
+    let view = view(&api, &read, &[Topic::Versions, Topic::Fleets]).await?;
     existing(&view.state, &fleet)?;
-    let limit = query.limit.unwrap_or(100).clamp(1, 1_000);
-    let before = query.cursor.unwrap_or(u64::MAX);
-    let mut versions: Vec<_> = view
-        .state
-        .versions(&fleet)
-        .filter(|version| version.number < before)
-        .take(limit + 1)
-        .map(|version| present::version(version))
+    let (page, next_cursor) = query.page(view.state.versions(&fleet), |it| it.number);
+    let versions = page
+        .iter()
+        .map(|it| present::version(&view.state, it))
         .collect();
-    let more = versions.len() > limit;
-    versions.truncate(limit);
-    let next_cursor = versions
-        .last()
-        .filter(|_| more)
-        .map(|v| v.number.to_string());
     let newest = view.state.newest_version(&fleet);
     let newest = newest.map(|version| version.digest);
     let body = api::VersionList {
@@ -135,7 +150,7 @@ pub async fn show(
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[Topic::Versions, Topic::Nodes]).await?;
+    let view = view(&api, &read, &[Topic::Versions, Topic::Nodes, Topic::Fleets]).await?;
     let version = view
         .state
         .version(&fleet, number)
@@ -145,9 +160,9 @@ pub async fn show(
         Role::Operator | Role::Admin => document(version)?,
     };
     let body = api::Version {
-        summary: present::version(version),
+        summary: present::version(&view.state, version),
         document,
-        rollout: present::progress(&view.state, version),
+        rollout: rollout::progress(&view.state, version),
     };
     let digest = Some(version.digest);
     Ok(conditional::with_version(answer(&view, body), digest))
@@ -186,7 +201,8 @@ pub async fn check(
 /// The body is a KrakenD configuration (version 3). Name the parent: `If-None-Match: *` for the first version, then
 /// `If-Match: "<digest>"`. 409 with the newer version and its diff when the parent is stale, 428 without a
 /// precondition, 422 with line and column when the document is wrong. Where the newest version has this content
-/// already, the answer has that one and `unchanged: true`, and there is no other.
+/// already, the answer has that one and `unchanged: true`, and there is no other. In a fleet with a rollout policy
+/// the version is rolled out in stages; 409 `frozen` and `failed-content` refuse it.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/versions",
@@ -194,6 +210,7 @@ pub async fn check(
     params(
         common::Fleet,
         PublishQuery,
+        HowQuery,
         common::IfMatch,
         common::IfNoneMatchAny,
         common::Write,
@@ -207,11 +224,13 @@ pub async fn publish(
     Operator(caller): Operator,
     Path(fleet): Path<String>,
     Query(query): Query<PublishQuery>,
+    Query(how): Query<HowQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
     let parent = precondition(&headers)?;
+    let how = how.read(&caller)?;
     within_limit(&api, &body)?;
     if query.message.chars().count() > MAX_TEXT {
         return Err(Failure::bad_request(
@@ -220,17 +239,20 @@ pub async fn publish(
         ));
     }
     let parent_text = parent.map(|parent| parent.to_string()).unwrap_or_default();
-    let request: [&[u8]; 5] = [
+    let special = how::in_request(&how);
+    let request: [&[u8]; 6] = [
         b"POST version",
         fleet.as_str().as_bytes(),
         parent_text.as_bytes(),
         query.message.as_bytes(),
         &body,
+        &special,
     ];
+    let request = &request[..if special.is_empty() { 5 } else { 6 }];
     let (report, digest) = match judged(&api, &fleet, &headers, &body).await {
         Ok(judged) => judged,
         // The fleet may have become stricter since the first attempt of this request.
-        Err(failure) => match Box::pin(write::first(&api, &caller, &headers, &request)).await {
+        Err(failure) => match Box::pin(write::first(&api, &caller, &headers, request)).await {
             Some(first) => return published(&fleet, &first?, api::Checked::default()),
             None => return Err(failure),
         },
@@ -244,15 +266,15 @@ pub async fn publish(
         author: caller.name.clone(),
         message: query.message.clone(),
     };
-    let asked = (&caller, &headers, &request[..]);
-    submit(&api, asked, publication, findings::told(&report)).await
+    let asked = (&caller, &headers, request);
+    submit(&api, asked, (publication, how), findings::told(&report)).await
 }
 
 /// Proposes a publication, in pieces where it is large.
 pub(super) async fn submit(
     api: &Api,
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
-    publication: Publication,
+    (publication, how): (Publication, How),
     warnings: api::Checked,
 ) -> Result<Response, Failure> {
     let (fleet, parent) = (publication.fleet.clone(), publication.parent);
@@ -263,12 +285,17 @@ pub(super) async fn submit(
     };
     if parent == Some(digest) || api.group.look(is_newest) {
         let asked = (caller, headers, request);
-        let unchanged = Box::pin(unchanged::answer(api, asked, &publication, &warnings));
+        let unchanged = Box::pin(unchanged::answer(
+            api,
+            asked,
+            (&publication, &how),
+            &warnings,
+        ));
         if let Some(answer) = unchanged.await? {
             return Ok(answer);
         }
     }
-    let prepared = large::prepare(api, publication).await?;
+    let prepared = large::prepare(api, publication).await?.with(api, how);
     let upload = prepared.upload();
     let written = write::submit(api, caller, headers, request, prepared.command).await;
     // Also after a success: a repeated request is answered without using its pieces.
@@ -278,10 +305,12 @@ pub(super) async fn submit(
         // Somebody published the same at the same time.
         Err(Refused::Rejected(Rejected::StaleParent {
             current: Some((number, newest)),
-        })) if newest == digest => {
-            let index = api.group.stale().applied_index;
-            Ok(unchanged::told(&fleet, (number, digest), index, warnings))
-        }
+        })) if newest == digest => Ok(unchanged::told(
+            &fleet,
+            (number, digest),
+            &api.group.stale(),
+            warnings,
+        )),
         Err(Refused::Rejected(rejected)) => {
             let state = api.group.stale().state;
             // Two large documents are compared.
@@ -297,12 +326,20 @@ pub(super) fn published(
     written: &Written,
     warnings: api::Checked,
 ) -> Result<Response, Failure> {
-    let Applied::Published { number, digest, .. } = written.applied else {
-        return Err(Failure::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "unexpected",
-            "unexpected result of a publication",
-        ));
+    let (number, digest, rollout) = match written.applied {
+        Applied::Published { number, digest, .. } => (number, digest, None),
+        Applied::RollingOut {
+            number,
+            digest,
+            rollout,
+        } => (number, digest, Some(rollout)),
+        _ => {
+            return Err(Failure::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "unexpected",
+                "unexpected result of a publication",
+            ));
+        }
     };
     let body = api::Published {
         number,
@@ -311,6 +348,7 @@ pub(super) fn published(
         warnings: warnings.findings,
         summary: warnings.summary,
         unchanged: false,
+        rollout,
     };
     Ok(written.label(created(fleet, &digest, body)))
 }
@@ -404,7 +442,7 @@ fn explain_stale(
         crate::clock::rfc3339(current.published_ms),
         current.digest
     );
-    failure.0.current = Some(present::version(current));
+    failure.0.current = Some(present::version(state, current));
     let started = parent.and_then(|parent| state.version_by_digest(fleet, &parent));
     if let (Some(Ok(mut old)), Ok(mut new)) = (started.map(|old| document(old)), document(current))
     {

@@ -10,7 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, Digest, FleetName, Publication, Role, Topic, VersionRecord};
+use krakend_domain::{
+    ClusterState, Digest, FleetName, How, Publication, Role, Topic, VersionRecord,
+};
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
@@ -26,6 +28,7 @@ use super::{
     openapi::common,
     problem::Failure,
     read::{Read, answer, labels, linearizable, view},
+    staged::Attended,
     threads::blocking,
     tokens::parse,
     write,
@@ -190,12 +193,13 @@ fn version<'a>(
 /// Publish an old version's content as the next version
 ///
 /// 409 `already-newest` when there is nothing to roll back, 409 `stale-parent` when `If-Match` or `parent` is given and
-/// is not the newest, 422 when the content does not pass the checks of today.
+/// is not the newest, 422 when the content does not pass the checks of today. A version that was completed goes to all nodes at
+/// once, whatever policy, freeze or rollout there is.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollback",
     operation_id = "rollback",
-    params(common::Fleet, common::IfMatch, common::Write),
+    params(common::Fleet, Attended, common::IfMatch, common::Write),
     request_body(content = api::RollbackRequest),
     responses((status = 201, body = api::Published, description = "Published"), (status = 410), (status = 500)),
     security(("bearer" = ["operator"])),
@@ -204,6 +208,7 @@ pub async fn rollback(
     State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(fleet): Path<String>,
+    Query(attended): Query<Attended>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
@@ -227,9 +232,14 @@ pub async fn rollback(
             None => return Err(failure),
         },
     };
+    let how = How {
+        back_to: Some(asked.to),
+        attended: attended.by(&caller),
+        ..How::default()
+    };
     let caller = caller.doing("rollback");
     let asked = (&caller, &headers, &request[..]);
-    configuration::submit(&api, asked, publication, told).await
+    configuration::submit(&api, asked, (publication, how), told).await
 }
 
 async fn prepare_rollback(
@@ -253,9 +263,15 @@ async fn prepare_rollback(
             ),
         ));
     }
-    let text = raw(old)?;
-    // What was good once may not be any more: the fleet's gateways are others, or the checks stricter.
-    let (report, digest) = judged(api, fleet, headers, &text).await?;
+    // What was good once may not be any more: the fleet's gateways are others, or the checks stricter. But the way back from a
+    // staged rollout is always open.
+    let (told, digest) = match state.way_back(fleet) == Some(old.number) {
+        true => (api::Checked::default(), old.digest),
+        false => {
+            let (report, digest) = judged(api, fleet, headers, &raw(old)?).await?;
+            (findings::told(&report), digest)
+        }
+    };
     let publication = Publication {
         fleet: fleet.clone(),
         parent,
@@ -268,7 +284,7 @@ async fn prepare_rollback(
             message => message.into(),
         },
     };
-    Ok((publication, findings::told(&report)))
+    Ok((publication, told))
 }
 
 /// The version that the caller believes to be the newest: by `If-Match`, as with every publication, or in the body.

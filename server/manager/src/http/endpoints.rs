@@ -1,6 +1,9 @@
 //! Which endpoints a version has. Its document is read once.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use krakend_domain::{Digest, Endpoints, VersionRecord};
 use krakend_gateway::as_krakend_reads;
@@ -49,6 +52,19 @@ impl Known {
         }
         found
     }
+}
+
+/// By path and method: those that `old` has and `new` has not.
+pub fn removed(old: &VersionRecord, new: &VersionRecord) -> BTreeSet<(String, String)> {
+    let (Some(old), Some(new)) = (read(old), read(new)) else {
+        return BTreeSet::new();
+    };
+    let all = old
+        .iter()
+        .flat_map(|(path, methods)| methods.iter().map(move |it| (path, it)));
+    let gone = all.filter(|(path, method)| new.get(*path).is_none_or(|it| !it.contains(*method)));
+    gone.map(|(path, method)| (path.clone(), method.clone()))
+        .collect()
 }
 
 /// As nodes name them in their statistics.

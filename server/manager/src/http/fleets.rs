@@ -26,6 +26,7 @@ use super::{
     present,
     problem::Failure,
     read::{Read, answer, view},
+    staged,
     tokens::ListQuery,
     write,
 };
@@ -63,7 +64,11 @@ fn page(
 ) -> api::FleetList {
     let (page, next_cursor) = query.page(state.fleets(), |fleet| fleet.name.to_string());
     let fleets = page.into_iter().map(|fleet| api::Fleet {
-        roll_back_to: back.get(&fleet.name).copied(),
+        // `back` may be a second old.
+        roll_back_to: match state.completed_version(&fleet.name) {
+            completed if completed != fleet.newest => Some(completed),
+            _ => back.get(&fleet.name).copied(),
+        },
         serves_well: well.contains(&fleet.name),
         ..shown(state, fleet)
     });
@@ -87,6 +92,10 @@ fn shown(state: &ClusterState, fleet: &Fleet) -> api::Fleet {
         gateway: state.declared_gateway(&fleet.name).map(present::gateway),
         roll_back_to: None,
         serves_well: false,
+        completed_version: Some(state.completed_version(&fleet.name)).filter(|it| *it > 0),
+        has_policy: state.policy(&fleet.name).is_some(),
+        freeze: state.freeze(&fleet.name).map(staged::shown::freeze),
+        rollout: (state.latest_rollout(&fleet.name)).map(|it| staged::shown::summary(state, it)),
     }
 }
 
@@ -150,7 +159,7 @@ pub async fn create(
 
 /// Remove a fleet that has no nodes, with its versions and join tokens
 ///
-/// Needs feature level 8. What is removed comes back with a backup only.
+/// What is removed comes back with a backup only.
 #[utoipa::path(
     delete,
     path = "/v1/fleets/{fleet}",

@@ -201,6 +201,10 @@ pub fn all_alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
         super::secret::alarm(api, state),
     ];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
+    found.extend(super::staged::alarms::alarms(
+        state,
+        clock::decide_ms(state),
+    ));
     found.extend(super::health::alarms(api, state));
     found.extend(super::clock::alarms(api, view));
     found.extend(crate::licensing::alarms(&api.licensing, view));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use krakend_domain::{Chunk, Command, Publication};
+use krakend_domain::{Chunk, Command, How, Publication, ROLLOUT_LEVEL};
 use uuid::Uuid;
 
 use super::{Api, deadline, problem::Failure};
@@ -70,6 +70,21 @@ async fn stage(api: &Api, publication: Publication) -> Result<Prepared, Failure>
 }
 
 impl Prepared {
+    /// With its author's word on the rollout. A group below that feature level has neither policies nor freezes, so only a wish for
+    /// stages matters there, and is refused.
+    pub fn with(mut self, api: &Api, how: How) -> Self {
+        let level = api.group.look(|state| state.meta().feature_level);
+        let matters = how.wants_stages() || (how != How::default() && level >= ROLLOUT_LEVEL);
+        if let Some(publication) = self.command.publication().filter(|_| matters) {
+            self.command = Command::PublishWith {
+                publication: publication.clone(),
+                upload: self.upload,
+                how: Box::new(how),
+            };
+        }
+        self
+    }
+
     /// The upload, for [`discard`].
     pub fn upload(&self) -> Option<Uuid> {
         self.upload

@@ -317,6 +317,7 @@ fn registry(api: &Api) -> Registry {
             .set(i64::from(license.state == state));
     }
     registry.register("license_state", "1 for the state of the licence", states);
+    super::staged::alarms::register_metrics(&view.state, &mut registry);
     let nodes = Family::<Vec<(String, String)>, Gauge>::default();
     for (state, name) in [
         (NodeState::Active, "active"),

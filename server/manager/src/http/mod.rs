@@ -49,6 +49,7 @@ mod shared;
 mod signed_out;
 mod size;
 mod snapshot;
+mod staged;
 mod stall;
 mod statistics;
 mod succession;
@@ -86,6 +87,9 @@ use crate::{
     watch::Watch,
 };
 
+use staged::policy;
+
+pub use endpoints::removed as removed_endpoints;
 pub use group::all_alarms;
 pub use known::answer as answer_known;
 pub use last_minutes::answer as answer_last_minutes;
@@ -237,6 +241,23 @@ fn routes() -> Vec<Route> {
             post(difference::rollback).layer(middleware::from_fn(deadline::for_all_steps)),
         ),
         ("/v1/fleets/{fleet}/rollout", get(rollout::show)),
+        (
+            "/v1/fleets/{fleet}/rollouts",
+            get(staged::list).post(staged::begin),
+        ),
+        ("/v1/fleets/{fleet}/rollouts/{rollout}", get(staged::show)),
+        (
+            "/v1/fleets/{fleet}/rollouts/{rollout}/{action}",
+            post(staged::steer),
+        ),
+        (
+            "/v1/fleets/{fleet}/policy",
+            get(policy::show).put(policy::set).delete(policy::remove),
+        ),
+        (
+            "/v1/fleets/{fleet}/freeze",
+            put(policy::freeze).delete(policy::unfreeze),
+        ),
         (
             "/v1/license",
             get(licensing::show)

@@ -39,8 +39,10 @@ pub struct ListQuery {
     /// Of this fleet only
     #[param(pattern = "^[a-z][a-z0-9-]{0,62}$")]
     fleet: Option<String>,
-    /// Part of the name, the id or the gateway's address
+    /// Part of the name, the id, the gateway's address, or of a label as `key=value`
     q: Option<String>,
+    /// Labels that a node must have, with commas between them: `zone=ams`, or `zone` for any value
+    label: Option<String>,
 }
 
 /// Nodes
@@ -69,7 +71,13 @@ pub async fn list(
                 .state
                 .is_none_or(|state| present::node_state(node.state) == state)
             && fleet.as_ref().is_none_or(|fleet| node.fleet == *fleet)
-            && text.as_ref().is_none_or(|text| has(node, text))
+            && text
+                .as_ref()
+                .is_none_or(|text| has(&view.state, node, text))
+            && query
+                .label
+                .as_ref()
+                .is_none_or(|wanted| has_labels(&view.state, node.id, wanted))
     };
     let mut nodes: Vec<_> = view
         .state
@@ -117,13 +125,23 @@ fn former(
     shown.collect()
 }
 
-fn has(node: &krakend_domain::NodeRecord, text: &str) -> bool {
+fn has(state: &ClusterState, node: &krakend_domain::NodeRecord, text: &str) -> bool {
     let texts = [
         node.name.to_lowercase(),
         node.id.krakend(),
         node.gateway_address.to_lowercase(),
     ];
-    texts.iter().any(|it| it.contains(text))
+    let labels = state.labels(node.id).into_iter().flatten();
+    let labels = labels.map(|(key, value)| format!("{key}={value}").to_lowercase());
+    texts.into_iter().chain(labels).any(|it| it.contains(text))
+}
+
+fn has_labels(state: &ClusterState, id: NodeId, wanted: &str) -> bool {
+    let mut wanted = wanted.split(',').map(str::trim).filter(|it| !it.is_empty());
+    wanted.all(|label| match label.split_once('=') {
+        Some((key, value)) => state.label(id, key.trim()) == Some(value.trim()),
+        None => state.label(id, label).is_some(),
+    })
 }
 
 /// The first page of a fleet, for the dashboard's live messages.

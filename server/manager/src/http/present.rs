@@ -26,9 +26,7 @@ pub fn role(role: Role) -> api::Role {
 }
 
 pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
-    let newest = state
-        .newest_version(&node.fleet)
-        .map(|version| version.number);
+    let desired = Some(state.order(node).version).filter(|it| *it > 0);
     let recent = state.recent(node.id);
     let silent = !matches!(node.state, NodeState::Active);
     let last = recent.and_then(|recent| recent.back()).filter(|_| !silent);
@@ -51,12 +49,13 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
         gateway_version: node.gateway_version.clone(),
         version: node.version.clone(),
         joined_at: rfc3339(node.joined_ms),
-        desired_version: newest,
+        labels: state.labels(node.id).cloned().unwrap_or_default(),
+        desired_version: desired,
         applied_version: applied.map(|applied| applied.number),
         applied_digest: applied.map(|applied| applied.digest.to_string()),
         applied_generation: applied.map(|applied| applied.generation),
         applied_at: applied.map(|applied| rfc3339(applied.at_ms)),
-        refusal: newest
+        refusal: desired
             .and_then(|number| node.refusal_of(number))
             .map(|refusal| refusal.text.clone()),
         ready: api.nodes.sessions.info(node.id).map(|info| info.ready),
@@ -162,7 +161,8 @@ pub fn latency(sketch: &Sketch) -> api::Latency {
     }
 }
 
-pub fn version(version: &VersionRecord) -> api::VersionSummary {
+pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSummary {
+    let rollout = state.rollout_of(&version.fleet, version.number);
     api::VersionSummary {
         number: version.number,
         digest: version.digest.to_string(),
@@ -172,33 +172,8 @@ pub fn version(version: &VersionRecord) -> api::VersionSummary {
         published_at: rfc3339(version.published_ms),
         size_bytes: version.size_bytes,
         pruned: !version.has_document(),
+        rollout_phase: rollout.map(|it| super::staged::shown::phase(it)),
     }
-}
-
-/// How far the nodes that are not gone are with `version`.
-pub fn progress(state: &ClusterState, version: &VersionRecord) -> api::RolloutProgress {
-    let mut progress = api::RolloutProgress::default();
-    let mut last_ms = Some(version.published_ms);
-    let concerned = state
-        .nodes_of(&version.fleet)
-        .filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
-    for node in concerned {
-        progress.total += 1;
-        let applied = node.applied.as_ref();
-        match applied.filter(|applied| applied.generation >= version.generation) {
-            Some(applied) => {
-                progress.applied += 1;
-                last_ms = last_ms.map(|last| last.max(applied.at_ms));
-            }
-            None if node.refusal_of(version.number).is_some() => progress.refused += 1,
-            None => progress.pending += 1,
-        }
-    }
-    let complete = progress.total > 0 && progress.applied == progress.total;
-    progress.took_ms = last_ms
-        .filter(|_| complete)
-        .map(|last| last - version.published_ms);
-    progress
 }
 
 pub fn license(state: &ClusterState, now_ms: u64) -> api::License {
@@ -317,5 +292,15 @@ fn event_kind(kind: EventKind) -> api::EventKind {
         EventKind::AlarmCleared => api::EventKind::AlarmCleared,
         EventKind::ManagerUnreachable => api::EventKind::ManagerUnreachable,
         EventKind::ManagerReachable => api::EventKind::ManagerReachable,
+        EventKind::RolloutStarted => api::EventKind::RolloutStarted,
+        EventKind::RolloutAdvanced => api::EventKind::RolloutAdvanced,
+        EventKind::RolloutPaused => api::EventKind::RolloutPaused,
+        EventKind::RolloutResumed => api::EventKind::RolloutResumed,
+        EventKind::RolloutHalted => api::EventKind::RolloutHalted,
+        EventKind::RolloutRolledBack => api::EventKind::RolloutRolledBack,
+        EventKind::RolloutCompleted => api::EventKind::RolloutCompleted,
+        EventKind::PolicyChanged => api::EventKind::PolicyChanged,
+        EventKind::FleetFrozen => api::EventKind::FleetFrozen,
+        EventKind::FleetUnfrozen => api::EventKind::FleetUnfrozen,
     }
 }

@@ -133,6 +133,10 @@ impl From<Rejected> for Failure {
             Rejected::LastAdminToken => (StatusCode::CONFLICT, "last-admin-token"),
             Rejected::ClockHeld => (StatusCode::CONFLICT, "clock-held"),
             Rejected::TooMany { .. } => (StatusCode::CONFLICT, "too-many"),
+            Rejected::Frozen { .. } => (StatusCode::CONFLICT, "frozen"),
+            Rejected::FailedContent { .. } => (StatusCode::CONFLICT, "failed-content"),
+            Rejected::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),
+            Rejected::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
             _ => (StatusCode::CONFLICT, "rejected"),
         };
         Self::new(status, kind, rejected.to_string())

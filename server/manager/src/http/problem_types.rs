@@ -6,21 +6,21 @@ const TYPES: &[(u16, &str)] = &[
         400,
         "bad-consistency bad-cursor bad-event-id bad-fleet-name bad-gossip-key bad-id bad-idempotency-key \
          bad-if-match bad-index bad-limits bad-log-level bad-max-uses bad-name bad-order bad-parent \
-         bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
+         bad-policy bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
          bad-top bad-ttl bad-wait index-ahead malformed message-too-long no-such-fleet",
     ),
     (401, "bad-token unauthenticated"),
     (403, "cross-site forbidden outside-scope"),
     (
         404,
-        "no-such-fleet no-such-gossip-key no-such-manager no-such-node no-such-token not-found",
+        "no-such-fleet no-such-gossip-key no-such-manager no-such-node no-such-rollout no-such-token not-found",
     ),
     (405, "method-not-allowed"),
     (
         409,
-        "already-newest ambiguous-name catching-up clock-held clock-not-held feature-level fleet-in-use \
+        "already-newest ambiguous-name catching-up clock-held clock-not-held failed-content feature-level fleet-in-use frozen \
          gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-newer-secret no-successor \
-         node-refuses node-silent not-restarted not-supported quorum-at-risk refused rejected removed-manager \
+         node-refuses node-silent not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
          secret-not-held silent-manager stale-parent still-there token-text-gone too-many wiped-manager",
     ),
     (410, "events-gone version-pruned"),

@@ -1,6 +1,8 @@
 //! How far a fleet's nodes are with a version, and waiting for them.
 
 use std::{
+    borrow::Cow,
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -11,7 +13,10 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, NodeRecord, NodeState, Topic, VersionRecord};
+use krakend_domain::{
+    AppliedVersion, ClusterState, Millis, NodeRecord, NodeState, Phase, Reason, Topic,
+    VersionRecord,
+};
 use krakend_raft::StateView;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -24,6 +29,7 @@ use super::{
     present,
     problem::Failure,
     read::{Read, answer, parse_wait, view},
+    staged::shown,
 };
 use crate::clock::rfc3339;
 
@@ -61,7 +67,7 @@ pub async fn show(
     Query(query): Query<RolloutQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    const TOPICS: [Topic; 2] = [Topic::Versions, Topic::Nodes];
+    const TOPICS: [Topic; 3] = [Topic::Versions, Topic::Nodes, Topic::Fleets];
     let fleet = fleet_name(&fleet)?;
     let until = match (&query.wait, query.index) {
         (Some(wait), None) => Some(Instant::now() + parse_wait(wait)?),
@@ -128,13 +134,78 @@ pub async fn show(
 
 const TOGETHER: Duration = Duration::from_millis(20);
 
+/// What one node did with a version.
+enum Standing<'a> {
+    Applied(Millis),
+    Pending,
+    Refused(Cow<'a, str>),
+}
+
+/// Of the nodes that are not gone. The nodes that tried a version whose staged rollout failed count as refusing it, for programs that
+/// know nothing of stages.
+fn standings<'a>(
+    state: &'a ClusterState,
+    version: &'a VersionRecord,
+) -> impl Iterator<Item = (&'a NodeRecord, Standing<'a>)> {
+    let failed = state.rollout_of(&version.fleet, version.number);
+    let failed = failed.filter(|it| it.has_failed() || (it.barred && it.phase != Phase::Complete));
+    let reason = failed.and_then(|it| it.reason.as_ref());
+    let members = failed.into_iter().flat_map(|it| it.members());
+    let mut tried: BTreeSet<_> = members
+        .filter(|it| it.ordered.is_some())
+        .map(|it| it.id)
+        .collect();
+    tried.extend(reason.and_then(Reason::node).map(|it| it.id));
+    let nodes = state.nodes_of(&version.fleet);
+    let nodes =
+        nodes.filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
+    let nodes: Vec<_> = nodes.collect();
+    let nobody_tried = !nodes.iter().any(|node| tried.contains(&node.id));
+    nodes.into_iter().map(move |node| {
+        // A canary that went back has a newer generation, and an older number.
+        let has_it = |it: &&AppliedVersion| {
+            it.number >= version.number && it.generation >= version.generation
+        };
+        let standing = match (reason, node.applied.as_ref().filter(has_it)) {
+            (Some(reason), _) if nobody_tried || tried.contains(&node.id) => {
+                Standing::Refused(reason.to_string().into())
+            }
+            (Some(_), _) => Standing::Pending,
+            (None, Some(applied)) => Standing::Applied(applied.at_ms),
+            (None, None) => match node.refusal_of(version.number) {
+                Some(refusal) => Standing::Refused(refusal.text.as_str().into()),
+                None => Standing::Pending,
+            },
+        };
+        (node, standing)
+    })
+}
+
+/// How far the nodes that are not gone are with `version`.
+pub fn progress(state: &ClusterState, version: &VersionRecord) -> api::RolloutProgress {
+    let mut progress = api::RolloutProgress::default();
+    let mut last_ms = version.published_ms;
+    for (_, standing) in standings(state, version) {
+        progress.total += 1;
+        match standing {
+            Standing::Applied(at_ms) => {
+                progress.applied += 1;
+                last_ms = last_ms.max(at_ms);
+            }
+            Standing::Pending => progress.pending += 1,
+            Standing::Refused(_) => progress.refused += 1,
+        }
+    }
+    let complete = progress.total > 0 && progress.applied == progress.total;
+    progress.took_ms = complete.then_some(last_ms - version.published_ms);
+    progress
+}
+
 fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
-    let progress = present::progress(state, version);
+    let progress = progress(state, version);
     let newest = state.fleet(&version.fleet).map_or(0, |fleet| fleet.newest);
-    let concerned = state
-        .nodes_of(&version.fleet)
-        .filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
-    let mut nodes: Vec<_> = concerned.map(|it| node(it, version)).collect();
+    let staged = state.rollout_of(&version.fleet, version.number);
+    let mut nodes: Vec<_> = standings(state, version).map(node).collect();
     nodes.sort_by(|a, b| {
         let rank = |it: &api::NodeRollout| match it.state {
             api::NodeRolloutState::Refused => 0,
@@ -148,6 +219,8 @@ fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
         version: version.number,
         digest: version.digest.to_string(),
         state: match (progress.pending, progress.refused) {
+            _ if staged.is_some_and(|it| it.is_under_way()) => api::RolloutState::InProgress,
+            _ if staged.is_some_and(|it| it.has_failed()) => api::RolloutState::Refused,
             (0, 0) => api::RolloutState::Complete,
             (0, _) => api::RolloutState::Refused,
             _ => api::RolloutState::InProgress,
@@ -156,24 +229,24 @@ fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
         superseded_by: (newest > version.number).then_some(newest),
         progress,
         nodes,
+        staged: staged.map(|it| shown::summary(state, it)),
     }
 }
 
-fn node(node: &NodeRecord, version: &VersionRecord) -> api::NodeRollout {
+fn node((node, standing): (&NodeRecord, Standing<'_>)) -> api::NodeRollout {
     let applied = node.applied.as_ref();
-    let done = applied.is_some_and(|it| it.generation >= version.generation);
-    let refusal = node.refusal_of(version.number).filter(|_| !done);
+    let (state, refusal) = match standing {
+        Standing::Applied(_) => (api::NodeRolloutState::Applied, None),
+        Standing::Pending => (api::NodeRolloutState::Pending, None),
+        Standing::Refused(text) => (api::NodeRolloutState::Refused, Some(text.into_owned())),
+    };
     api::NodeRollout {
         id: node.id.to_string(),
         name: node.name.clone(),
         node_state: present::node_state(node.state),
-        state: match (done, refusal) {
-            (true, _) => api::NodeRolloutState::Applied,
-            (false, Some(_)) => api::NodeRolloutState::Refused,
-            (false, None) => api::NodeRolloutState::Pending,
-        },
+        state,
         applied_version: applied.map(|it| it.number),
         applied_at: applied.map(|it| rfc3339(it.at_ms)),
-        refusal: refusal.map(|it| it.text.clone()),
+        refusal,
     }
 }

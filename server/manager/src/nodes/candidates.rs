@@ -11,11 +11,11 @@ use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use krakend_domain::{Digest, FleetName, GatewayKind, NodeId};
 use krakend_gateway::Heard;
-use krakend_proto::node::{CheckDocument, DocumentChunk, question::Question as Asks};
+use krakend_proto::node::{CheckDocument, question::Question as Asks};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
 
-use super::{CHUNK_BYTES, NodePort, ask::ask_here};
+use super::{MAX_DOCUMENT_BYTES, NodePort, ask::ask_here};
 use crate::relay;
 
 /// For all of it.
@@ -27,7 +27,6 @@ const MAX_ASKED: usize = 3;
 const MAX_HELD: usize = 16;
 /// Of a document as it travels to the leader, which has the sessions.
 const MAX_RELAYED_BYTES: usize = 7 << 20;
-const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 
 /// Documents that nodes may download though no version has them.
 #[derive(Default)]
@@ -73,13 +72,10 @@ impl Drop for Held<'_> {
 }
 
 /// The document, for a node that was asked about it.
-pub fn download(port: &NodePort, node_id: NodeId, digest: &Digest) -> Option<Vec<DocumentChunk>> {
+pub fn download(port: &NodePort, node_id: NodeId, digest: &Digest) -> Option<Bytes> {
     let state = port.group.stale().state;
     let fleet = &state.node(node_id)?.fleet;
-    let body = port.sessions.candidates.get(fleet, digest)?;
-    let data = (0..body.len()).step_by(CHUNK_BYTES);
-    let data = data.map(|at| body.slice(at..body.len().min(at + CHUNK_BYTES)));
-    Some(data.map(|data| DocumentChunk { data }).collect())
+    port.sessions.candidates.get(fleet, digest)
 }
 
 /// What another manager asks the leader.

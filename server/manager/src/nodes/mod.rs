@@ -3,14 +3,18 @@
 mod ask;
 mod candidates;
 mod certified;
+mod documents;
 mod enroll;
 mod goodbye;
+mod labels;
 mod last_minutes;
 mod lease;
 mod moves;
 mod operate;
+mod orders;
 mod questions;
 mod registration;
+mod rollouts;
 mod session;
 mod sessions;
 mod statistics;
@@ -24,6 +28,7 @@ use std::{
 };
 
 use anyhow::Context;
+use bytes::Bytes;
 use futures::Stream;
 use krakend_domain::ClusterState;
 use krakend_proto::{
@@ -41,6 +46,7 @@ use certified::Unfit;
 
 pub use ask::{answer_relayed, ask_node};
 pub use candidates::{answer as answer_candidate, heard};
+pub use orders::prepare;
 pub use sessions::{Sessions, Twins};
 
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
@@ -175,9 +181,8 @@ impl NodeService for Service {
         let node_id = certified::certified(&self.port, &request)?.node_id;
         let digest = krakend_proto::digest_from("digest", &request.get_ref().digest)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if let Some(chunks) = candidates::download(&self.port, node_id, &digest) {
-            let chunks = futures::stream::iter(chunks.into_iter().map(Ok));
-            return Ok(Response::new(Box::pin(chunks)));
+        if let Some(body) = candidates::download(&self.port, node_id, &digest) {
+            return Ok(Response::new(in_chunks(body)));
         }
         let fleet = find(&self.port, FIND_WITHIN, |state| {
             state.node(node_id).map(|node| node.fleet.clone())
@@ -195,16 +200,17 @@ impl NodeService for Service {
             let text = format!("the document of version {} was dropped", version.number);
             return Err(Status::not_found(text));
         }
-        let body = zstd::bulk::decompress(&version.body, MAX_DOCUMENT_BYTES)
+        let document = self.port.sessions.rollouts.documents.get(&version).await;
+        let document = document
             .map_err(|error| Status::data_loss(format!("version {}: {error}", version.number)))?;
-        let chunks: Vec<_> = body
-            .chunks(CHUNK_BYTES)
-            .map(|chunk| {
-                Ok(wire::DocumentChunk {
-                    data: chunk.to_vec().into(),
-                })
-            })
-            .collect();
-        Ok(Response::new(Box::pin(futures::stream::iter(chunks))))
+        Ok(Response::new(in_chunks(document.body)))
     }
+}
+
+fn in_chunks(body: Bytes) -> Outgoing<wire::DocumentChunk> {
+    let chunks = (0..body.len()).step_by(CHUNK_BYTES).map(move |at| {
+        let data = body.slice(at..body.len().min(at + CHUNK_BYTES));
+        Ok(wire::DocumentChunk { data })
+    });
+    Box::pin(futures::stream::iter(chunks))
 }

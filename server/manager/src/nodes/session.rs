@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::Stream;
-use krakend_domain::{Command, Digest, NodeCertificate, NodeId, Topic};
+use krakend_domain::{Command, Digest, Labels, NodeCertificate, NodeId, Topic};
 use krakend_proto::{
     digest_from, node as wire,
     node::{manager_message::Message as Out, node_message::Message as In},
@@ -15,7 +15,6 @@ use krakend_proto::{
 };
 use krakend_raft::ProposeError;
 use krakend_redact::without_secrets;
-use sha2::Digest as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -25,12 +24,13 @@ use super::{
     NodePort,
     certified::{Certified, is_due, record as record_certificate, trust},
     enroll::{gossip_keys, managers},
-    goodbye,
+    goodbye, labels,
     lease::Leases,
     operate,
+    orders::Standing,
     questions::Questions,
     registration::{Admission, expect_registered, register},
-    sessions::{Place, SessionGuard},
+    sessions::{Place, SessionGuard, SessionInfo},
     statistics::Statistics,
     turns,
     waiting::{self, Kept},
@@ -39,7 +39,7 @@ use crate::propose::propose;
 
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 const HELLO_WITHIN: Duration = Duration::from_secs(5);
-const MAX_TEXT: usize = 4_000;
+pub(super) const MAX_TEXT: usize = 4_000;
 
 fn message(message: Out) -> wire::ManagerMessage {
     wire::ManagerMessage {
@@ -113,11 +113,14 @@ async fn drive(
     );
     watch_for_twins(port, node_id, &hello, certified.peer);
     let cancel = CancellationToken::new();
-    let (guard, questions) = port.sessions.begin(node_id, hello.ready, cancel.clone());
+    let info = SessionInfo {
+        ready: hello.ready,
+        checks_documents: hello.checks_documents,
+        prepares: hello.prepares,
+    };
+    let (guard, questions) = port.sessions.begin(node_id, info, cancel.clone());
     guard.said(hello.sent_ms);
-    if hello.checks_documents {
-        guard.checks_documents();
-    }
+    let labels = labels::of(&hello);
     let welcome = wire::Welcome {
         manager_id: port.group.identity().manager_id.to_string(),
         term: leadership.term,
@@ -130,7 +133,7 @@ async fn drive(
     if let Some(applied) = hello.applied {
         acknowledge(port, node_id, applied).await?;
     }
-    let node = (node_id, certified.certificate);
+    let node = (node_id, certified.certificate, labels);
     let leases = Leases::new(node_id, until_ms);
     let talk = talk(port, node, messages, out, (&guard, questions, leases));
     tokio::select! {
@@ -159,7 +162,7 @@ fn watch_for_twins(port: &NodePort, node: NodeId, hello: &wire::Hello, peer: Opt
 /// Everything after the welcome: orders as they come to stand, answers to what the node says.
 async fn talk(
     port: &NodePort,
-    (node_id, mut certificate): (NodeId, NodeCertificate),
+    (node_id, mut certificate, labels): (NodeId, NodeCertificate, Labels),
     mut messages: Streaming<wire::NodeMessage>,
     out: &Outgoing,
     (guard, mut questions, mut leases): (&SessionGuard<'_>, Questions, Leases),
@@ -205,11 +208,14 @@ async fn talk(
             drain_told = Some(drain);
             say(out, Out::Drain(drain)).await?;
         }
-        let order = standing_order(port, node_id);
-        if order != sent {
-            sent = order;
-            if let Some(order) = desired(port, node_id) {
-                say(out, Out::Desired(order)).await?;
+        let order = port.group.look(|state| Standing::of(state, node_id));
+        if let Some(order) = order.filter(|order| sent != Some(order.key())) {
+            sent = Some(order.key());
+            match order.on_the_wire(port).await {
+                Ok(desired) => say(out, Out::Desired(desired)).await?,
+                Err(error) => {
+                    tracing::error!("cannot read the version for {}: {error}", node_id.krakend())
+                }
             }
         }
         tokio::select! {
@@ -222,6 +228,7 @@ async fn talk(
             question = questions.next() => say(out, Out::Question(question)).await?,
             _ = heartbeat.tick() => {
                 expect_registered(port, node_id)?;
+                labels::record(port, node_id, &labels).await;
                 let beat = super::heartbeat(port);
                 say(out, Out::Heartbeat(beat)).await?;
                 if let Some(taken) = statistics.try_again(port).await? {
@@ -295,32 +302,6 @@ pub(super) fn short(text: &str, limit: usize) -> String {
         .filter(|c| !c.is_control())
         .take(limit)
         .collect()
-}
-
-/// Epoch and generation of the order that stands for the node.
-fn standing_order(port: &NodePort, node_id: NodeId) -> Option<(u64, u64)> {
-    let state = port.group.stale().state;
-    let fleet = state.fleet(&state.node(node_id)?.fleet)?;
-    Some((state.meta().epoch, fleet.generation))
-}
-
-fn desired(port: &NodePort, node_id: NodeId) -> Option<wire::Desired> {
-    let state = port.group.stale().state;
-    let node = state.node(node_id)?;
-    let fleet = state.fleet(&node.fleet)?;
-    let mut order = wire::Desired {
-        epoch: state.meta().epoch,
-        generation: fleet.generation,
-        ..wire::Desired::default()
-    };
-    if let Some(version) = state.newest_version(&node.fleet) {
-        order.number = version.number;
-        order.digest = version.digest.0.to_vec().into();
-        let body = zstd::bulk::decompress(&version.body, 64 << 20).ok()?;
-        order.body_sha256 = sha2::Sha256::digest(&body).to_vec().into();
-        order.size_bytes = version.size_bytes;
-    }
-    Some(order)
 }
 
 async fn handle(

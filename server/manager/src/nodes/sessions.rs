@@ -17,6 +17,7 @@ use super::{
     candidates::Candidates,
     last_minutes::LastMinutes,
     questions::{Asked, Questions},
+    rollouts::ForRollouts,
     turns::TURN,
     waiting::Queue,
 };
@@ -49,6 +50,7 @@ pub struct Sessions {
     pub(super) candidates: Candidates,
     /// What their nodes have counted lately.
     pub last_minutes: LastMinutes,
+    pub rollouts: ForRollouts,
 }
 
 /// Statistics that are proposed at the same time, in parts of [`PART_BYTES`].
@@ -160,6 +162,8 @@ pub struct SessionInfo {
     pub ready: bool,
     /// Whether its gateway can be asked about a document that is not published.
     pub checks_documents: bool,
+    /// Whether it can be asked to prepare, to restart by an order, and to change its gateway.
+    pub prepares: bool,
 }
 
 /// Ends its session's entry when dropped, unless a newer session has taken its place.
@@ -233,7 +237,7 @@ impl Sessions {
     pub fn begin(
         &self,
         node_id: NodeId,
-        ready: bool,
+        info: SessionInfo,
         cancel: CancellationToken,
     ) -> (SessionGuard<'_>, Questions) {
         self.refused().remove(&node_id);
@@ -246,10 +250,7 @@ impl Sessions {
         let entry = Entry {
             number,
             heard: Instant::now(),
-            info: SessionInfo {
-                ready,
-                checks_documents: false,
-            },
+            info,
             cancel,
             said_ms: 0,
             questions,
@@ -372,15 +373,6 @@ impl SessionGuard<'_> {
         }
     }
 
-    /// The node can be asked about documents.
-    pub fn checks_documents(&self) {
-        if let Some(entry) = self.sessions.lock().get_mut(&self.node_id)
-            && entry.number == self.number
-        {
-            entry.info.checks_documents = true;
-        }
-    }
-
     pub fn last_said(&self) -> u64 {
         let live = self.sessions.lock();
         live.get(&self.node_id).map_or(0, |entry| entry.said_ms)
@@ -452,7 +444,7 @@ mod tests {
     fn a_session_that_ends_late_ends_no_newer_one() {
         let sessions = Sessions::default();
         let id = NodeId(Uuid::from_u128(1));
-        let begin = || sessions.begin(id, true, CancellationToken::new());
+        let begin = || sessions.begin(id, SessionInfo::default(), CancellationToken::new());
         let (oldest, _asked) = begin();
         let (second, _asked) = begin();
         drop(second);
@@ -475,7 +467,8 @@ mod tests {
         assert!(!sessions.has_turn_of_twin(id, two), "no twin is known");
         assert!(sessions.note_run(id, two, &there), "it lives");
         assert!(!sessions.has_turn_of_twin(id, three), "it has no session");
-        let (session, _asked) = sessions.begin(id, true, CancellationToken::new());
+        let (session, _asked) =
+            sessions.begin(id, SessionInfo::default(), CancellationToken::new());
         assert!(sessions.has_turn_of_twin(id, three));
         assert!(!sessions.has_turn_of_twin(id, two), "it is its own");
         drop(session);

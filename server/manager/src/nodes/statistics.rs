@@ -2,13 +2,13 @@
 
 use krakend_domain::{Applied, Command, LiveSample, NodeId, SampleStream};
 use krakend_proto::{
-    decode_sample, node as wire, node::manager_message::Message as Out, uuid_from,
+    decode_served_sample, node as wire, node::manager_message::Message as Out, uuid_from,
 };
 use krakend_raft::ProposeError;
 use tonic::Status;
 
 use super::NodePort;
-use crate::propose::propose;
+use crate::{clock, propose::propose};
 
 const MAX_SAMPLES: usize = 256;
 
@@ -68,11 +68,12 @@ async fn record(
     // Before they are read: after an outage all nodes have a batch at once, and read it takes ten times as much.
     let bytes = batch.samples.iter().map(|sample| sample.len()).sum();
     let _turn = port.sessions.statistics.turn(bytes).await;
-    let mut samples = Vec::new();
+    let (mut samples, mut served) = (Vec::new(), Vec::new());
     for bytes in batch.samples.iter().take(MAX_SAMPLES) {
-        let sample =
-            decode_sample(bytes).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let (sample, generation) = decode_served_sample(bytes)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         samples.push(sample);
+        served.push(generation);
     }
     let stream = SampleStream(stream);
     let live: Vec<LiveSample> = samples.iter().map(LiveSample::of).collect();
@@ -83,9 +84,15 @@ async fn record(
     };
     match propose(&port.group, command).await {
         Ok(proposed) => {
-            if let Some(node) = port.group.stale().state.node(node_id) {
+            let state = port.group.stale().state;
+            if let Some(node) = state.node(node_id) {
                 let last_minutes = &port.sessions.last_minutes;
                 last_minutes.add(&node.fleet, (node_id, stream), &live);
+                if let Some(evidence) = port.sessions.rollouts.evidence().get_mut(&node.fleet) {
+                    for sample in live.iter().zip(served) {
+                        evidence.add((node_id, stream), sample, clock::decide_ms(&state));
+                    }
+                }
             }
             Ok(Some(match proposed.applied {
                 Applied::StatisticsRecorded { through_seq, .. } => through_seq,

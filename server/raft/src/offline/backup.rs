@@ -171,6 +171,7 @@ fn kind(key: &RecordKey) -> &'static str {
         | RecordKey::Drain(_)
         | RecordKey::Drift(_)
         | RecordKey::NodeMove(_)
+        | RecordKey::Labels(_)
         | RecordKey::FormerNode(_) => "what is told of nodes",
         RecordKey::Certificate(_) => "certificates",
         RecordKey::Fleet(_) | RecordKey::FleetGateway(_) => "fleets",
@@ -186,6 +187,10 @@ fn kind(key: &RecordKey) -> &'static str {
         | RecordKey::Series(_)
         | RecordKey::SeriesMeta => "statistics",
         RecordKey::Event(..) | RecordKey::Troubles => "events",
+        RecordKey::Policy(_)
+        | RecordKey::Freeze(_)
+        | RecordKey::Orders(_)
+        | RecordKey::Rollout(..) => "rollouts",
         RecordKey::Idempotency(_) | RecordKey::IdempotencyAge(..) => "idempotency keys",
     }
 }

@@ -6,8 +6,9 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    ClusterState, Command, Digest, FleetName, NodeState, Publication, VersionRecord,
+    ClusterState, Command, Digest, FleetName, How, NodeState, Publication, VersionRecord,
 };
+use krakend_raft::StateView;
 
 use super::{created, published};
 use crate::http::{
@@ -19,11 +20,11 @@ use crate::http::{
 pub async fn answer(
     api: &Api,
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
-    publication: &Publication,
+    (publication, how): (&Publication, &How),
     warnings: &api::Checked,
 ) -> Result<Option<Response>, Failure> {
     let view = linearizable(api, deadline(headers)?).await?;
-    let Some(newest) = served(&view.state, publication) else {
+    let Some(newest) = served(&view.state, publication, how) else {
         return Ok(None);
     };
     caller.may(&view.state, &Command::Publish(publication.clone()))?;
@@ -33,12 +34,22 @@ pub async fn answer(
         return published(fleet, &first?, warnings).map(Some);
     }
     let version = (newest.number, newest.digest);
-    Ok(Some(told(fleet, version, view.applied_index, warnings)))
+    Ok(Some(told(fleet, version, &view, warnings)))
 }
 
-/// A gateway that refused it tries again only when it is published again.
-fn served<'a>(state: &'a ClusterState, publication: &Publication) -> Option<&'a VersionRecord> {
+/// A gateway that refused it tries again only when it is published again. The same content may also be meant to overtake its own rollout.
+fn served<'a>(
+    state: &'a ClusterState,
+    publication: &Publication,
+    how: &How,
+) -> Option<&'a VersionRecord> {
     let newest = state.newest_version(&publication.fleet)?;
+    if state.completed_version(&newest.fleet) != newest.number {
+        let rollout = state.rollout_of(&newest.fleet, newest.number)?;
+        if !rollout.is_under_way() || how.urgent.is_some() {
+            return None;
+        }
+    }
     let mut nodes = state.nodes_of(&publication.fleet);
     let is_refused = nodes
         .any(|node| node.state != NodeState::Removed && node.refusal_of(newest.number).is_some());
@@ -48,9 +59,10 @@ fn served<'a>(state: &'a ClusterState, publication: &Publication) -> Option<&'a 
 pub fn told(
     fleet: &FleetName,
     (number, digest): (u64, Digest),
-    index: u64,
+    view: &StateView,
     warnings: api::Checked,
 ) -> Response {
+    let index = view.applied_index;
     let body = api::Published {
         number,
         digest: digest.to_string(),
@@ -58,6 +70,7 @@ pub fn told(
         warnings: warnings.findings,
         summary: warnings.summary,
         unchanged: true,
+        rollout: view.state.rollout_of(fleet, number).map(|it| it.id),
     };
     let mut response = created(fleet, &digest, body);
     let name = HeaderName::from_static("x-cluster-index");

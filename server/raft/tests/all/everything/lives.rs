@@ -112,7 +112,39 @@ pub fn of_level_11() -> Vec<Step> {
         },
         message: Some("no seat for 1 node".into()),
     };
-    vec![always(declare), always(alarm)]
+    let edge = || "edge".parse().expect("a name");
+    let by = || "admin".to_owned();
+    let commands = [
+        declare,
+        alarm,
+        Command::SetPolicy {
+            fleet: edge(),
+            policy: Some(Default::default()),
+            by: by(),
+        },
+        Command::BeginRollout {
+            fleet: edge(),
+            gateway: None,
+            how: Box::default(),
+            by: by(),
+        },
+        Command::AdvanceRollout {
+            fleet: edge(),
+            id: 1,
+            revision: 1,
+            step: Box::new(krakend_domain::Step::Pass(None)),
+        },
+        Command::SetFreeze {
+            fleet: edge(),
+            reason: Some("sale".into()),
+            by: by(),
+        },
+        Command::SetLabels {
+            node_id: krakend_domain::NodeId(super::NODES[0]),
+            labels: [("zone".into(), "ams".into())].into(),
+        },
+    ];
+    commands.into_iter().map(always).collect()
 }
 
 /// Its answer is kept for the key.

@@ -67,6 +67,11 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::FormerNode(_) => "former node",
         RecordKey::FleetGateway(_) => "fleet's gateway",
         RecordKey::Troubles => "troubles",
+        RecordKey::Policy(_) => "policy",
+        RecordKey::Freeze(_) => "freeze",
+        RecordKey::Orders(_) => "orders",
+        RecordKey::Rollout(..) => "rollout",
+        RecordKey::Labels(_) => "labels",
     }
 }
 
@@ -112,6 +117,7 @@ pub fn kinds_of(level: u32) -> Vec<&'static str> {
     ];
     if level >= 11 {
         kinds.extend(["fleet's gateway", "troubles"]);
+        kinds.extend(["policy", "freeze", "orders", "rollout", "labels"]);
     }
     kinds
 }

@@ -1,0 +1,114 @@
+//! What monitoring hears of staged rollouts. Waiting for traffic or for approval calls nobody.
+
+use krakend_api as api;
+use krakend_domain::{Change, ClusterState, Millis, Phase, Reason, Rollout, WATCH_MS, plural};
+use prometheus_client::{
+    metrics::{family::Family, gauge::Gauge},
+    registry::Registry,
+};
+
+use super::shown;
+use crate::clock::rfc3339;
+
+/// At most one for each fleet.
+pub fn alarms(state: &ClusterState, now: Millis) -> Vec<api::Alarm> {
+    let latest = state
+        .fleets()
+        .filter_map(|it| state.latest_rollout(&it.name));
+    latest.filter_map(|it| alarm(state, it, now)).collect()
+}
+
+fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Alarm> {
+    let reason = rollout.reason.as_ref()?;
+    let (switched, nodes) = shown::switched(state, rollout);
+    let on = format!("{switched} of {}", plural(nodes, "node"));
+    let (abort, resume) = (rollout.command("abort"), rollout.command("resume"));
+    let hurt = match reason.hurts_clients() && switched > 0 {
+        true => "Clients are affected",
+        false => "Clients are not known to be affected",
+    };
+    let way_out = match rollout.change {
+        Change::Restart => format!("`{abort}` ends it"),
+        _ => format!("`{abort}` goes back"),
+    };
+    let (kind, what, next) = match (rollout.phase, reason) {
+        (_, Reason::Paused { .. } | Reason::Aborted { .. }) => return None,
+        (_, Reason::Backend { .. }) => (
+            "rollout-paused",
+            format!("is paused on {on}"),
+            format!("It goes on when the backend recovers, or with `{resume}`"),
+        ),
+        (Phase::Halted, _) => (
+            "rollout-halted",
+            format!("halted on {on}"),
+            format!("{hurt}; {way_out}"),
+        ),
+        (Phase::Complete, _) => (
+            "rollout-halted",
+            format!("is on {on} and serves worse than the fleet did before"),
+            format!("{hurt}; unless a backend is to blame, {way_out}"),
+        ),
+        (Phase::RollingBack, _) => (
+            "rollout-halted",
+            format!("failed and is going back, still on {on}"),
+            hurt.into(),
+        ),
+        (Phase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
+            "rollout-halted",
+            format!("failed, and the fleet serves v{}", rollout.from),
+            "Clients are not affected any more; publish a fix, or use `rollout retry`".into(),
+        ),
+        _ => return None,
+    };
+    let (subject, author, fleet) = (rollout.subject(), &rollout.author, &rollout.fleet);
+    let reason = reason.to_string();
+    let stop = if reason.ends_with(['?', '.']) {
+        ""
+    } else {
+        "."
+    };
+    Some(api::Alarm {
+        kind: kind.into(),
+        message: format!("fleet {fleet}: {subject} by {author} {what}: {reason}{stop} {next}"),
+        since: rfc3339(rollout.since_ms),
+        fleet: Some(fleet.to_string()),
+    })
+}
+
+/// Of each fleet's latest rollout.
+pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
+    let [phases, nodes, switched, frozen, completed]: [Family<Vec<(&str, String)>, Gauge>; 5] =
+        Default::default();
+    for fleet in state.fleets().map(|it| &it.name) {
+        let mut labels = vec![("fleet", fleet.to_string())];
+        let is_frozen = state.freeze(fleet).is_some();
+        frozen.get_or_create(&labels).set(is_frozen.into());
+        (completed.get_or_create(&labels)).set(state.completed_version(fleet) as i64);
+        let Some(rollout) = state.latest_rollout(fleet) else {
+            continue;
+        };
+        let counts = shown::switched(state, rollout);
+        switched.get_or_create(&labels).set(counts.0.into());
+        nodes.get_or_create(&labels).set(counts.1.into());
+        let phase = serde_json::to_value(shown::phase(rollout)).unwrap_or_default();
+        labels.push(("phase", phase.as_str().unwrap_or_default().into()));
+        phases.get_or_create(&labels).set(1);
+    }
+    registry.register(
+        "rollout_phase",
+        "1 for the phase of a fleet's latest staged rollout",
+        phases,
+    );
+    registry.register("rollout_nodes", "Nodes that take part in it", nodes);
+    registry.register(
+        "rollout_nodes_switched",
+        "Nodes that have its change",
+        switched,
+    );
+    registry.register("fleet_frozen", "1 while pipelines may not publish", frozen);
+    registry.register(
+        "fleet_completed_version",
+        "The last completed version",
+        completed,
+    );
+}

@@ -1,0 +1,156 @@
+//! Policies as the API spells them, and what a request says about its own rollout.
+
+use std::str::FromStr;
+
+use krakend_api as api;
+use krakend_domain::{How, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::http::{access::Caller, configuration::MAX_TEXT, problem::Failure};
+
+/// Each overrides the fleet's policy for one rollout.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct HowQuery {
+    /// As in `RolloutPolicy`, for this rollout only
+    canary: Option<String>,
+    /// As in `RolloutPolicy`, for this rollout only
+    batches: Option<String>,
+    /// As in `RolloutPolicy`, for this rollout only
+    max_unavailable: Option<String>,
+    /// As in `RolloutPolicy`, for this rollout only
+    #[param(maximum = 86400)]
+    verify_s: Option<u64>,
+    /// As in `RolloutPolicy`, for this rollout only
+    #[param(inline)]
+    on_failure: Option<api::OnFailure>,
+    /// As in `RolloutPolicy`, for this rollout only
+    approval: Option<bool>,
+    /// As in `RolloutPolicy`, for this rollout only
+    #[param(minimum = 1, maximum = 86400)]
+    node_deadline_s: Option<u64>,
+    /// As in `RolloutPolicy`, for this rollout only
+    #[param(inline)]
+    when_quiet: Option<api::WhenQuiet>,
+    /// Why it cannot wait. Skips canary and freeze, never the preparation
+    #[param(min_length = 1, max_length = 500)]
+    now: Option<String>,
+    /// Endpoints are removed on purpose, so requests for them do not fail the rollout
+    confirm_removals: Option<bool>,
+    /// A person asks, whom a freeze does not stop. A browser's session always counts as one
+    attended: Option<bool>,
+}
+
+impl HowQuery {
+    pub fn read(self, caller: &Caller) -> Result<How, Failure> {
+        let reason = self.now.as_deref().map(str::trim);
+        if reason.is_some_and(|it| it.is_empty() || it.chars().count() > MAX_TEXT) {
+            let text = format!("`now` must say why, in at most {MAX_TEXT} characters");
+            return Err(Failure::bad_request("bad-query", text));
+        }
+        let policy = policy(api::RolloutPolicy {
+            recommended: false,
+            canary: self.canary,
+            batches: self.batches,
+            max_unavailable: self.max_unavailable,
+            verify_s: self.verify_s,
+            on_failure: self.on_failure,
+            approval: self.approval,
+            node_deadline_s: self.node_deadline_s,
+            when_quiet: self.when_quiet,
+        })?;
+        let has_steps = policy.canary.is_some() || policy.batches.is_some();
+        if reason.is_some() && (has_steps || policy.verify_s.is_some() || policy.approval.is_some())
+        {
+            let text = "`now` skips canary, batches, verification and approval: leave out either `now` or those";
+            return Err(Failure::bad_request("bad-policy", text));
+        }
+        Ok(How {
+            policy,
+            urgent: reason.map(Into::into),
+            removals_confirmed: self.confirm_removals.unwrap_or(false),
+            attended: caller.origin.web || self.attended.unwrap_or(false),
+            back_to: None,
+        })
+    }
+}
+
+/// What makes a request another one under the same Idempotency-Key; empty where it asks for nothing special.
+pub fn in_request(how: &How) -> Vec<u8> {
+    match how.wants_stages() {
+        true => postcard::to_stdvec(&(&how.policy, &how.urgent)).unwrap_or_default(),
+        false => Vec::new(),
+    }
+}
+
+fn field<T: FromStr<Err = PolicyError>>(
+    name: &str,
+    text: Option<String>,
+) -> Result<Option<T>, Failure> {
+    let read = text.map(|it| it.parse()).transpose();
+    read.map_err(|error| Failure::bad_request("bad-policy", format!("{name}: {error}")))
+}
+
+pub fn policy(asked: api::RolloutPolicy) -> Result<Policy, Failure> {
+    let policy = Policy {
+        recommended: asked.recommended,
+        canary: field("canary", asked.canary)?,
+        batches: field("batches", asked.batches)?,
+        max_unavailable: field("max_unavailable", asked.max_unavailable)?,
+        verify_s: asked.verify_s,
+        on_failure: asked.on_failure.map(|it| match it {
+            api::OnFailure::RollBack => OnFailure::RollBack,
+            api::OnFailure::Halt => OnFailure::Halt,
+        }),
+        approval: asked.approval,
+        node_deadline_s: asked.node_deadline_s,
+        when_quiet: asked.when_quiet.map(|it| match it {
+            api::WhenQuiet::Wait => WhenQuiet::Wait,
+            api::WhenQuiet::Proceed => WhenQuiet::Proceed,
+        }),
+    };
+    let checked = policy.check();
+    checked.map_err(|error| Failure::bad_request("bad-policy", error.to_string()))?;
+    Ok(policy)
+}
+
+pub fn shown_policy(policy: &Policy) -> api::RolloutPolicy {
+    api::RolloutPolicy {
+        recommended: policy.recommended,
+        canary: policy.canary.as_ref().map(ToString::to_string),
+        batches: policy.batches.as_ref().map(ToString::to_string),
+        max_unavailable: policy.max_unavailable.map(|it| it.to_string()),
+        verify_s: policy.verify_s,
+        on_failure: policy.on_failure.map(on_failure),
+        approval: policy.approval,
+        node_deadline_s: policy.node_deadline_s,
+        when_quiet: policy.when_quiet.map(when_quiet),
+    }
+}
+
+pub fn shown_rules(rules: &Rules) -> api::RolloutRules {
+    api::RolloutRules {
+        has_canary: rules.has_canary,
+        max_unavailable: rules.max_unavailable,
+        verify_s: rules.verify_ms / 1_000,
+        on_failure: on_failure(rules.on_failure),
+        approval: rules.approval,
+        node_deadline_s: rules.node_deadline_ms / 1_000,
+        when_quiet: when_quiet(rules.when_quiet),
+    }
+}
+
+fn on_failure(it: OnFailure) -> api::OnFailure {
+    match it {
+        OnFailure::RollBack => api::OnFailure::RollBack,
+        OnFailure::Halt => api::OnFailure::Halt,
+    }
+}
+
+fn when_quiet(it: WhenQuiet) -> api::WhenQuiet {
+    match it {
+        WhenQuiet::Wait => api::WhenQuiet::Wait,
+        WhenQuiet::Proceed => api::WhenQuiet::Proceed,
+    }
+}

@@ -1,0 +1,235 @@
+//! Staged rollouts as the API shows them.
+
+use krakend_api as api;
+use krakend_domain::{
+    Action, Change, ClusterState, Comparison, Figures, Freeze, Member, NodeState, Phase, Reason,
+    Rollout, plural,
+};
+
+use super::how::shown_rules;
+use crate::{clock::rfc3339, http::present};
+
+pub fn freeze(freeze: &Freeze) -> api::Freeze {
+    api::Freeze {
+        by: freeze.by.clone(),
+        reason: freeze.reason.clone(),
+        since: rfc3339(freeze.since_ms),
+    }
+}
+
+pub fn phase(rollout: &Rollout) -> api::RolloutPhase {
+    use api::RolloutPhase as Shown;
+    match rollout.phase {
+        _ if rollout.is_paused() => Shown::Paused,
+        Phase::Preparing => Shown::Pending,
+        Phase::Switching if rollout.at == 0 && rollout.rules.has_canary => Shown::Canary,
+        Phase::Switching => Shown::Rolling,
+        Phase::Verifying => Shown::Verifying,
+        Phase::AwaitingApproval => Shown::AwaitingApproval,
+        Phase::Halted => Shown::Halted,
+        Phase::RollingBack => Shown::RollingBack,
+        Phase::RolledBack => Shown::RolledBack,
+        Phase::Complete => Shown::Complete,
+        Phase::Superseded => Shown::Superseded,
+    }
+}
+
+pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
+    let (switched, nodes) = switched(state, rollout);
+    let (change, gateway) = match rollout.change {
+        Change::Version => (api::RolloutChange::Version, None),
+        Change::Restart => (api::RolloutChange::Restart, None),
+        Change::Gateway(kind) => (api::RolloutChange::Gateway, Some(present::gateway(kind))),
+    };
+    let actions = Action::ALL.into_iter().filter(|it| rollout.allows(*it));
+    let actions = actions.map(|action| match action {
+        Action::Pause => api::RolloutAction::Pause,
+        Action::Resume => api::RolloutAction::Resume,
+        Action::Approve => api::RolloutAction::Approve,
+        Action::Abort => api::RolloutAction::Abort,
+        Action::Retry => api::RolloutAction::Retry,
+    });
+    api::RolloutSummary {
+        id: rollout.id,
+        fleet: rollout.fleet.to_string(),
+        change,
+        version: rollout.version,
+        from_version: rollout.from,
+        gateway,
+        author: rollout.author.clone(),
+        phase: phase(rollout),
+        message: sentence(rollout, (switched, nodes)),
+        reason: rollout.reason.as_ref().map(|reason| api::RolloutReason {
+            kind: reason.kind().into(),
+            message: reason.to_string(),
+            node: reason.node().map(|it| it.name.clone()),
+        }),
+        started_at: rfc3339(rollout.started_ms),
+        ended_at: rollout.ended_ms.map(rfc3339),
+        watched_until: rollout.watched_until_ms.map(rfc3339),
+        nodes,
+        nodes_switched: switched,
+        actions: actions.collect(),
+    }
+}
+
+/// Nodes that have the change, and all that take part.
+pub fn switched(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
+    let has_it = |member: &&Member| match step(state, rollout, member) {
+        api::RolloutStep::Applied => true,
+        api::RolloutStep::RollingBack => member.applied_ms.is_some(),
+        _ => false,
+    };
+    let switched = rollout.members().filter(has_it).count();
+    (switched as u32, rollout.members().count() as u32)
+}
+
+fn sentence(rollout: &Rollout, (switched, nodes): (u32, u32)) -> String {
+    let subject = rollout.subject();
+    let on = format!("{switched} of {}", plural(nodes, "node"));
+    let why = rollout
+        .reason
+        .as_ref()
+        .map_or(String::new(), |it| format!(": {it}"));
+    let was_tried = rollout.members().any(|it| it.ordered.is_some());
+    let can_go_back = rollout.change != Change::Restart;
+    let back = match rollout.change {
+        Change::Version => format!(" to v{}", rollout.from),
+        _ => String::new(),
+    };
+    match rollout.phase {
+        _ if rollout.is_paused() => format!("Paused {subject} on {on}{why}"),
+        Phase::Preparing => format!("Preparing {subject} on {}", plural(nodes, "node")),
+        Phase::Switching if rollout.at == 0 && rollout.rules.has_canary => {
+            format!("Rolling out {subject} to the canary")
+        }
+        Phase::Switching => format!("Rolling out {subject}: on {on}"),
+        Phase::Verifying if rollout.waits_for_traffic() => {
+            format!("Waiting for traffic: too few requests to judge {subject} on {on}")
+        }
+        Phase::Verifying => format!("Verifying {subject} on {on}"),
+        Phase::AwaitingApproval => format!("Waiting for approval of {subject}, which is on {on}"),
+        Phase::Halted => format!("Halted {subject} on {on}{why}"),
+        Phase::RollingBack | Phase::RolledBack if !was_tried => {
+            format!("Stopped {subject} before any node switched{why}")
+        }
+        Phase::RollingBack | Phase::RolledBack if !can_go_back => format!("Stopped {subject}{why}"),
+        Phase::RollingBack => format!("Rolling {subject} back{back}{why}"),
+        Phase::RolledBack => format!("Rolled {subject} back{back}{why}"),
+        Phase::Complete if rollout.is_watched() && rollout.reason.is_some() => {
+            format!("Completed {subject}, but the fleet serves worse since{why}")
+        }
+        Phase::Complete => format!("Completed {subject} on {}", plural(nodes, "node")),
+        Phase::Superseded => format!("A newer publication replaced {subject}"),
+    }
+}
+
+fn step(state: &ClusterState, rollout: &Rollout, member: &Member) -> api::RolloutStep {
+    use api::RolloutStep as Step;
+    let node = state.node(member.id);
+    let epoch = state.meta().epoch;
+    let is_back = matches!(rollout.phase, Phase::RollingBack | Phase::RolledBack)
+        && rollout.change != Change::Restart;
+    let is_at_work = !rollout.is_over();
+    let has_order = |node| {
+        let order = state.order(node);
+        node.serves(order.version, (epoch, order.generation))
+    };
+    let has_switched = member.applied_ms.is_some()
+        || (is_at_work && node.is_some_and(|it| rollout.has_switched(member, it, epoch)));
+    if refusal(rollout, member).is_some() {
+        Step::Refused
+    } else if member.left_out {
+        Step::LeftOut
+    } else if member.ordered.is_none() {
+        match is_at_work && node.is_none_or(|it| it.state != NodeState::Active) {
+            true => Step::Held,
+            false => Step::Pending,
+        }
+    } else if is_back {
+        match is_at_work && !node.is_some_and(has_order) {
+            true => Step::RollingBack,
+            false => Step::RolledBack,
+        }
+    } else if has_switched {
+        Step::Applied
+    } else if is_at_work {
+        Step::Applying
+    } else {
+        Step::Pending
+    }
+}
+
+fn refusal<'a>(rollout: &'a Rollout, member: &Member) -> Option<&'a String> {
+    match rollout.reason.as_ref()? {
+        Reason::NotPrepared { node, text } | Reason::Refused { node, text } => {
+            (node.id == member.id).then_some(text)
+        }
+        _ => None,
+    }
+}
+
+pub fn whole(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
+    let node = |member: &Member| {
+        let (node, step) = (state.node(member.id), step(state, rollout, member));
+        let applied = node.and_then(|it| it.applied.as_ref());
+        let applied = applied.filter(|_| step == api::RolloutStep::Applied);
+        let applied_ms = member.applied_ms.or(applied.map(|it| it.at_ms));
+        let ordered_ms = member.ordered.map(|(_, at_ms)| at_ms);
+        api::RolloutNode {
+            id: member.id.to_string(),
+            name: member.name.clone(),
+            node_state: present::node_state(node.map_or(NodeState::Removed, |it| it.state)),
+            step,
+            ordered_at: ordered_ms.map(rfc3339),
+            took_ms: applied_ms
+                .zip(ordered_ms)
+                .map(|(to, from)| to.saturating_sub(from)),
+            refusal: refusal(rollout, member).cloned(),
+        }
+    };
+    let batches = rollout.batches.iter().map(|batch| api::RolloutBatch {
+        nodes: batch.members.iter().map(node).collect(),
+        passed: batch.passed,
+        comparison: batch.comparison.as_ref().map(comparison),
+    });
+    // A new leader begins the window anew.
+    let since_ms = rollout.comparison().map_or(0, |it| it.since_ms);
+    let until_ms = since_ms.max(rollout.since_ms) + rollout.rules.verify_ms;
+    api::StagedRollout {
+        summary: summary(state, rollout),
+        rules: shown_rules(&rollout.rules),
+        urgent: rollout.how.urgent.clone(),
+        batch: rollout.at as u32,
+        verifying_until: (rollout.phase == Phase::Verifying).then(|| rfc3339(until_ms)),
+        batches: batches.collect(),
+    }
+}
+
+fn comparison(it: &Comparison) -> api::Comparison {
+    let endpoints = it.endpoints.iter().map(|it| api::ComparedEndpoint {
+        method: it.method.clone(),
+        endpoint: it.path.clone(),
+        new: side(&it.new),
+        old: side(&it.old),
+    });
+    api::Comparison {
+        since: rfc3339(it.since_ms),
+        until: rfc3339(it.until_ms),
+        against_before: it.against_before,
+        quiet: it.quiet,
+        new: side(&it.new),
+        old: side(&it.old),
+        endpoints: endpoints.collect(),
+    }
+}
+
+fn side(it: &Figures) -> api::ComparedSide {
+    api::ComparedSide {
+        requests: it.requests,
+        errors: it.errors,
+        client_errors: it.client_errors,
+        rejections: it.rejections,
+        p99_ms: it.p99_us.map(|us| us as f64 / 1_000.0),
+    }
+}

@@ -1,0 +1,78 @@
+//! Versions as nodes download them. A whole fleet asks for the same one at the same time, so it is unpacked and hashed once.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use krakend_domain::{Digest, VersionRecord};
+use sha2::Digest as _;
+use tokio::sync::OnceCell;
+
+use super::MAX_DOCUMENT_BYTES;
+
+const MAX_KEPT: usize = 8;
+const KEPT_FOR: Duration = Duration::from_secs(10);
+
+/// A document as it was published.
+#[derive(Clone, Debug)]
+pub struct Unpacked {
+    pub body: Bytes,
+    pub sha256: Digest,
+}
+
+struct Kept {
+    /// No two versions have the same.
+    generation: u64,
+    asked: Instant,
+    document: Arc<OnceCell<Result<Unpacked, String>>>,
+}
+
+/// The documents that were asked for lately.
+#[derive(Default)]
+pub struct Documents(Mutex<Vec<Kept>>);
+
+impl Documents {
+    pub async fn get(&self, version: &VersionRecord) -> Result<Unpacked, String> {
+        let document = {
+            let mut all = self.lock();
+            let at = all
+                .iter()
+                .position(|it| it.generation == version.generation);
+            let document = at.map(|at| all.remove(at).document).unwrap_or_default();
+            all.truncate(MAX_KEPT - 1);
+            let kept = Kept {
+                generation: version.generation,
+                asked: Instant::now(),
+                document: document.clone(),
+            };
+            all.insert(0, kept);
+            document
+        };
+        let unpacked = document.get_or_init(|| async {
+            let packed = version.body.clone();
+            let unpacked = tokio::task::spawn_blocking(move || unpack(&packed)).await;
+            unpacked.map_err(|error| error.to_string())?
+        });
+        unpacked.await.clone()
+    }
+
+    /// Returns the memory of those that nobody asks for any more.
+    pub fn tidy(&self) {
+        self.lock().retain(|it| it.asked.elapsed() < KEPT_FOR);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn unpack(packed: &[u8]) -> Result<Unpacked, String> {
+    let body = zstd::bulk::decompress(packed, MAX_DOCUMENT_BYTES);
+    let body = body.map_err(|error| error.to_string())?;
+    Ok(Unpacked {
+        sha256: Digest(sha2::Sha256::digest(&body).into()),
+        body: body.into(),
+    })
+}

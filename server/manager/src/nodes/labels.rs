@@ -1,0 +1,35 @@
+//! The labels that a node's settings give it.
+
+use krakend_domain::{Command, Labels, NodeId, ROLLOUT_LEVEL, is_label_key};
+use krakend_proto::node::Hello;
+
+use super::{NodePort, session::short};
+use crate::propose::propose;
+
+/// As a node's settings allow them.
+const MAX_LABELS: usize = 32;
+const MAX_VALUE: usize = 63;
+
+pub fn of(hello: &Hello) -> Labels {
+    let labels = hello.labels.iter().filter(|(key, _)| is_label_key(key));
+    let labels: Labels = labels
+        .map(|(key, value)| (key.clone(), short(value, MAX_VALUE)))
+        .collect();
+    labels.into_iter().take(MAX_LABELS).collect()
+}
+
+/// What is known already costs no entry. Asked again with each heartbeat, because the feature level may be raised meanwhile.
+pub async fn record(port: &NodePort, node_id: NodeId, labels: &Labels) {
+    let is_due = port.group.look(|state| {
+        let known = state.labels(node_id);
+        state.meta().feature_level >= ROLLOUT_LEVEL
+            && known.map_or(!labels.is_empty(), |known| known != labels)
+    });
+    if !is_due {
+        return;
+    }
+    let labels = labels.clone();
+    if let Err(error) = propose(&port.group, Command::SetLabels { node_id, labels }).await {
+        tracing::debug!("a node's labels were not written: {error}");
+    }
+}

@@ -1,0 +1,103 @@
+//! A node's order on the wire, and the question whether it could follow one.
+
+use std::{sync::Arc, time::Duration};
+
+use krakend_domain::{
+    Change, ClusterState, FleetName, GatewayKind, NodeId, NodeOrder, Rollout, VersionRecord,
+};
+use krakend_proto::node::{self as wire, question::Question};
+use krakend_redact::without_secrets;
+
+use super::{NodePort, ask::ask_here, session::MAX_TEXT};
+
+/// What a node is to be told.
+#[derive(Clone, Debug)]
+pub struct Standing {
+    epoch: u64,
+    order: NodeOrder,
+    /// Nodes download by digest, and get the newest version with that content, whose blanks may differ.
+    source: Option<Arc<VersionRecord>>,
+}
+
+impl Standing {
+    pub fn of(state: &ClusterState, node_id: NodeId) -> Option<Self> {
+        let node = state.node(node_id)?;
+        Some(Self::new(state, &node.fleet, state.order(node)))
+    }
+
+    fn new(state: &ClusterState, fleet: &FleetName, order: NodeOrder) -> Self {
+        let version = state.version(fleet, order.version);
+        let source = version.and_then(|it| state.version_by_digest(fleet, &it.digest));
+        Self {
+            epoch: state.meta().epoch,
+            order,
+            source: source.cloned(),
+        }
+    }
+
+    /// Differs whenever the node must be told again.
+    pub fn key(&self) -> (u64, u64, Option<u64>) {
+        let source = self.source.as_ref().map(|it| it.number);
+        (self.epoch, self.order.generation, source)
+    }
+
+    pub async fn on_the_wire(&self, port: &NodePort) -> Result<wire::Desired, String> {
+        let order = &self.order;
+        let mut desired = wire::Desired {
+            epoch: self.epoch,
+            generation: order.generation,
+            restart_generation: if order.restart { order.generation } else { 0 },
+            gateway_kind: match order.gateway {
+                Some(GatewayKind::Krakend) => "krakend".into(),
+                Some(GatewayKind::Embedded) => "embedded".into(),
+                None => String::new(),
+            },
+            ..wire::Desired::default()
+        };
+        if let Some(source) = &self.source {
+            let document = port.sessions.rollouts.documents.get(source).await?;
+            desired.number = order.version;
+            desired.digest = source.digest.0.to_vec().into();
+            desired.body_sha256 = document.sha256.0.to_vec().into();
+            desired.size_bytes = source.size_bytes;
+        }
+        Ok(desired)
+    }
+}
+
+/// Has a node fetch and check what the rollout brings. Its refusal, if any; an error is worth another try.
+pub async fn prepare(
+    port: &NodePort,
+    rollout: &Rollout,
+    node_id: NodeId,
+) -> Result<Option<String>, String> {
+    let session = port.sessions.info(node_id).ok_or("it has no session")?;
+    if !session.prepares {
+        let too_old = "its version of krakend-node cannot do this: upgrade it";
+        return Ok((rollout.change != Change::Version).then(|| too_old.into()));
+    }
+    let order = NodeOrder {
+        version: rollout.version,
+        gateway: match rollout.change {
+            Change::Gateway(kind) => Some(kind),
+            _ => None,
+        },
+        ..NodeOrder::default()
+    };
+    let standing = (port.group).look(|state| Standing::new(state, &rollout.fleet, order));
+    let order = Some(standing.on_the_wire(port).await?);
+    let within = Duration::from_millis(rollout.rules.node_deadline_ms);
+    let answer = ask_here(
+        port,
+        node_id,
+        Question::Prepare(wire::Prepare { order }),
+        within,
+    )
+    .await;
+    let answer = answer.map_err(|error| error.to_string())?;
+    if !answer.problem.is_empty() {
+        return Err(answer.problem);
+    }
+    let refusal = without_secrets(&answer.refusal);
+    Ok((!refusal.is_empty()).then(|| refusal.chars().take(MAX_TEXT).collect()))
+}

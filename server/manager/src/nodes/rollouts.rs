@@ -1,0 +1,24 @@
+//! What the sessions share for the sake of rollouts.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use krakend_domain::{Evidence, FleetName};
+
+use super::documents::Documents;
+
+/// See the module.
+#[derive(Default)]
+pub struct ForRollouts {
+    pub documents: Documents,
+    evidence: Mutex<BTreeMap<FleetName, Evidence>>,
+}
+
+impl ForRollouts {
+    /// Of the fleets whose nodes are being compared. The sessions add samples; the control loop begins, reads and ends it.
+    pub fn evidence(&self) -> MutexGuard<'_, BTreeMap<FleetName, Evidence>> {
+        self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
