@@ -71,6 +71,11 @@ async fn a_filter_that_names_what_does_not_exist_is_an_error() -> Result<()> {
     // Quiet, but right.
     says(&group, &["events", "--fleet", "default"])?;
     says(&group, &["audit", "list", "--action", "remove-node"])?;
+    // Lists are taken as they are meant, but an empty one does not mean all fleets.
+    says(&group, &["events", "--kind", "node_down, node_active,"])?;
+    says(&group, &["token", "create", "a", "--fleets", " default,"])?;
+    let unbound = cli(&group, &["token", "create", "b", "--fleets", ""])?;
+    ensure!(unbound.status.code() == Some(1), "{unbound:?}");
 
     let empty = group.dir.path().join("empty");
     write_private(&empty, "\n")?;

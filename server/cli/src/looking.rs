@@ -122,18 +122,19 @@ impl Events {
     }
 
     async fn tell(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let kind = self.kind.map(|it| krakend_settings::list(&[it]).join(","));
         let path = query(
             "/v1/events",
             &[
                 ("history", Some("true".into())),
                 ("limit", Some(self.limit.min(PAGE).to_string())),
-                ("kind", self.kind.clone()),
+                ("kind", kind.clone()),
                 ("fleet", self.fleet.clone()),
             ],
         );
         if self.follow {
             let live = ("live", Some("false".into()));
-            let wanted = [live, ("kind", self.kind), ("fleet", self.fleet)];
+            let wanted = [live, ("kind", kind), ("fleet", self.fleet)];
             let stream = query("/v1/events", &wanted);
             return follow::events(client, (&path, &stream), self.limit as usize, output).await;
         }

@@ -268,7 +268,7 @@ pub fn statistics(statistics: &api::Statistics) -> String {
     let mut backends = table(&["backend", "calls", "errors", "timed out", "p99 ms"]);
     for row in &statistics.backends {
         backends.add_row([
-            format!("{}{}", row.host, row.url_pattern),
+            backend_name(&row.host, &row.url_pattern),
             row.calls.to_string(),
             row.errors.to_string(),
             counted(row.timeouts),
@@ -284,6 +284,14 @@ pub fn statistics(statistics: &api::Statistics) -> String {
         return sums;
     }
     format!("{sums}\n\n{endpoints}\n\n{backends}{over_time}")
+}
+
+/// The row that sums the rest has `(other)` in both places.
+fn backend_name(host: &str, url_pattern: &str) -> String {
+    match host == url_pattern {
+        true => host.to_owned(),
+        false => format!("{host}{url_pattern}"),
+    }
 }
 
 fn over_time(points: &[api::BackendPoint]) -> Table {
@@ -307,7 +315,13 @@ fn counted(timeouts: Option<u64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::bytes;
+    use super::{backend_name, bytes};
+
+    #[test]
+    fn the_rest_of_the_backends_is_named_once() {
+        assert_eq!(backend_name("(other)", "(other)"), "(other)");
+        assert_eq!(backend_name("http://b", "/x"), "http://b/x");
+    }
 
     #[test]
     fn bytes_are_told_in_the_unit_that_keeps_them_short() {

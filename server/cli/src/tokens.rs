@@ -62,6 +62,15 @@ pub enum Token {
     },
 }
 
+/// The fleets of `--fleets`. An empty list means all of them, which a variable that nobody has set must not bring about.
+fn bound_to(given: &[String]) -> anyhow::Result<Vec<String>> {
+    let fleets = krakend_settings::list(given);
+    if fleets.is_empty() && !given.is_empty() {
+        bail!("--fleets names no fleet: name one, or leave the flag out for all fleets");
+    }
+    Ok(fleets)
+}
+
 impl Token {
     pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
         match self {
@@ -74,7 +83,7 @@ impl Token {
                 concurrent,
             } => {
                 let body = json!({
-                    "name": name, "role": role, "ttl_s": ttl, "fleets": fleets,
+                    "name": name, "role": role, "ttl_s": ttl, "fleets": bound_to(&fleets)?,
                     "requests_per_s": requests_per_s, "concurrent": concurrent,
                 });
                 let made = client.ask(Ask::post("/v1/tokens", &body)).await?;

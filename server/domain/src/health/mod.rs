@@ -25,6 +25,9 @@ const SILENT_MS: u64 = 3 * MINUTE_MS;
 const SINCE_MINUTES: u64 = 60;
 /// Endpoints, backends and nodes that are told of one fleet, the worst first.
 const MAX_EACH: usize = 3;
+/// Where nodes count requests while no gateway serves. None of them succeeds, so their share says nothing: they count for the fleet
+/// and the node alone.
+const NO_ROUTE: &str = "(no route)";
 
 /// From where on something is told. `None` and 0: never.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -306,7 +309,7 @@ impl Look<'_> {
             bad.retain(|(name, count)| {
                 let ends = match kind {
                     Kind::Backend => course.is_some_and(|it| it.has_left(*name)),
-                    _ => !present.has(*name),
+                    _ => name.0 == NO_ROUTE || !present.has(*name),
                 };
                 self.limits.is_bad(*count, limit) && !ends
             });

@@ -83,6 +83,15 @@ fn a_rare_endpoint_that_always_fails_is_found_though_the_fleet_is_within_its_lim
 }
 
 #[test]
+fn what_failed_while_a_gateway_started_again_is_no_failing_endpoint() {
+    let mut group = Group::begun();
+    group.send(1, sample(group.now, vec![answers(NO_ROUTE, 0, 11)]));
+    assert!(matches!(found(&group)[0], Symptom::Fleet { .. }));
+    busy(&mut group, 3, 0);
+    assert_eq!(found(&group), []);
+}
+
+#[test]
 fn a_few_failures_are_chance() {
     let mut group = Group::begun();
     for _ in 0..4 {
