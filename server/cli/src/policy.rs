@@ -101,10 +101,7 @@ fn shown(found: &api::FleetPolicy) -> String {
         return head;
     };
     let mut rows = vec![
-        (
-            "Batches",
-            batches(&preview.batches, preview.rules.has_canary),
-        ),
+        ("Batches", batches(&preview.batches, &preview.rules)),
         ("Takes", takes(preview.duration_s, &preview.rules)),
     ];
     rows.extend(rules(&preview.rules));

@@ -9,13 +9,15 @@ pub mod words;
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use krakend_api::{self as api, RolloutAction as Action};
+use krakend_log::tell;
 use krakend_settings::parse_duration;
 
 use super::{
     Output,
     client::{ApiClient, Ask},
     configuration::with_fleets,
-    fleets::path,
+    fleets::{flag, path},
+    members,
     refused::Refused,
     tables::word,
     watch::Watch,
@@ -143,6 +145,17 @@ impl Which {
         let patience = Patience::from_now(limit_s);
         let id = id_or_newest(client, &self.fleet, self.id).await?;
         let last = follow(client, (&self.fleet, id), patience, output).await?;
+        if self.id.is_none()
+            && output == Output::Table
+            && last.summary.phase != api::RolloutPhase::Superseded
+            && let Ok(fleet) = members::fleet(client, &self.fleet).await
+            && let (None, Some(newest)) = (&fleet.rollout, fleet.version)
+        {
+            let flag = flag(&self.fleet);
+            tell!(
+                "note: v{newest} went to all nodes at once after this rollout; `config wait{flag}` follows it"
+            );
+        }
         if output != Output::Table {
             output.print(&last, |_| String::new())?;
         }

@@ -420,7 +420,7 @@ mod tests {
             })
         };
         let failed = told(api::RolloutPhase::RolledBack);
-        assert_eq!(failed, "edge: rollout 7 (v2): its sentence");
+        assert_eq!(failed, "edge: rollout 7: its sentence");
         assert_eq!(
             told(api::RolloutPhase::Complete),
             "edge: v2 on 3 of 3 nodes"

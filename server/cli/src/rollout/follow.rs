@@ -17,6 +17,7 @@ use crate::{
     tables::span,
 };
 
+const CLOCK: &str = "%H:%M:%SZ";
 const POLL: Duration = Duration::from_millis(500);
 /// Elections and restarts are over long before; a pipeline must not hang on managers that are gone.
 const SILENT_FOR: Duration = Duration::from_secs(300);
@@ -89,10 +90,12 @@ pub async fn follow(
     let mut told = String::new();
     let mut heard = Instant::now();
     loop {
+        let mut window = String::new();
         let news = match find(client, fleet, Some(id)).await {
             Ok(found) if has_ended(found.summary.phase) || patience.is_over() => return Ok(found),
             Ok(found) => {
                 heard = Instant::now();
+                window = until(&found).unwrap_or_default();
                 words::with_advice(words::sentence(&found.summary), &found.summary)
             }
             Err(error) if is_lasting(&error) => return Err(error),
@@ -111,12 +114,20 @@ pub async fn follow(
         };
         // Programs read problems there, and nothing else.
         if news != told && output == Output::Table {
-            let now = jiff::Timestamp::now().strftime("%H:%M:%SZ");
-            tell!("{now}  {}", news.replace('\n', "\n           "));
+            let now = jiff::Timestamp::now().strftime(CLOCK);
+            tell!("{now}  {}{window}", news.replace('\n', "\n           "));
         }
         told = news;
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// `, until 10:05:00Z` while a window runs, so that nobody wonders at the silence.
+fn until(staged: &api::StagedRollout) -> Option<String> {
+    let is_running = !words::waits_for_traffic(&staged.summary);
+    let until: jiff::Timestamp = staged.verifying_until.as_ref()?.parse().ok()?;
+    (staged.summary.phase == Phase::Verifying && is_running)
+        .then(|| format!(", until {}", until.strftime(CLOCK)))
 }
 
 /// A halted one may be resumed, but no pipeline should wait for that.
@@ -128,7 +139,7 @@ fn has_ended(phase: Phase) -> bool {
 pub fn verdict(rollout: &api::RolloutSummary, patience: Patience) -> anyhow::Result<String> {
     let text = words::with_advice(words::line(rollout), rollout);
     let (code, then) = match rollout.phase {
-        Phase::Complete => return Ok(text),
+        Phase::Complete => return Ok(text + &watched(rollout).unwrap_or_default()),
         Phase::RolledBack | Phase::Halted => {
             let show = words::command("show", rollout);
             (REFUSED, format!("{show} has the details"))
@@ -146,6 +157,16 @@ pub fn verdict(rollout: &api::RolloutSummary, patience: Patience) -> anyhow::Res
         }
     };
     Err(Ended::with(code, format!("{text}\n{then}")))
+}
+
+/// The way back, while a rollout without findings is watched.
+fn watched(rollout: &api::RolloutSummary) -> Option<String> {
+    let until: jiff::Timestamp = rollout.watched_until.as_ref()?.parse().ok()?;
+    let goes_back = rollout.actions.contains(&api::RolloutAction::Abort);
+    (goes_back && rollout.reason.is_none()).then(|| {
+        let (until, abort) = (until.strftime(CLOCK), words::command("abort", rollout));
+        format!("\nit is watched until {until}; until then {abort} goes back")
+    })
 }
 
 /// Ends as the verdict says; its words are for people.

@@ -83,7 +83,16 @@ fn batch_name(staged: &api::StagedRollout, at: usize) -> String {
 fn batch_state(staged: &api::StagedRollout, at: usize) -> Cell {
     let phase = staged.summary.phase;
     let is_at_work = at == staged.batch as usize;
+    let nodes = &staged.batches[at].nodes;
+    let went_back = nodes.iter().any(|it| it.step == Step::RolledBack);
     match (phase, &staged.verifying_until) {
+        _ if is_at_work && words::waits_for_traffic(&staged.summary) => {
+            Cell::painted("waiting for traffic", Some(Paint::Warning))
+        }
+        (Phase::RolledBack, _) if is_at_work && !went_back => {
+            Cell::painted("stopped", Some(Paint::Bad))
+        }
+        _ if !is_at_work && went_back => "passed, then rolled back".into(),
         (Phase::Verifying, Some(until)) if is_at_work => format!("verifying until {until}").into(),
         (Phase::Complete, _) => Cell::painted("passed", Some(Paint::Good)),
         _ if is_at_work => Cell::painted(words::phase(phase), words::paint(phase)),

@@ -122,12 +122,18 @@ pub fn outlook(staged: &api::StagedRollout, wait: Wait) -> String {
         .iter()
         .map(|it| it.nodes.len() as u32)
         .collect();
+    if sizes.is_empty() {
+        return format!(
+            "{} finds no active node to change",
+            words::name(&staged.summary)
+        );
+    }
     // After a verified batch the last one is watched instead.
     let windows = (sizes.len() - usize::from(sizes.len() > 1)) as u64;
     let text = format!(
         "{} begins: {}; it takes {}",
         words::name(&staged.summary),
-        words::batches(&sizes, staged.rules.has_canary),
+        words::batches(&sizes, &staged.rules),
         policy::takes(windows * staged.rules.verify_s, &staged.rules)
     );
     match wait.is_wanted() {

@@ -49,9 +49,9 @@ pub fn sentence(rollout: &api::RolloutSummary) -> String {
     }
 }
 
-/// `rollout 7 (v2): SENTENCE`
+/// `rollout 7: SENTENCE`, which names the change.
 pub fn line(rollout: &api::RolloutSummary) -> String {
-    format!("{}: {}", name(rollout), sentence(rollout))
+    format!("rollout {}: {}", rollout.id, sentence(rollout))
 }
 
 /// `rollout approve 7 --fleet edge`, in backticks.
@@ -61,8 +61,12 @@ pub fn command(verb: &str, rollout: &api::RolloutSummary) -> String {
 
 /// What somebody can do about a rollout that waits or failed; nothing while it goes on by itself or ended well.
 pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
-    // A retry is possible earlier, but going back or on comes first.
-    let is_due = |action| action != Action::Retry || rollout.phase == Phase::RolledBack;
+    // These are possible earlier, but something else comes first.
+    let is_due = |action| match action {
+        Action::Retry => rollout.phase == Phase::RolledBack,
+        Action::Approve => rollout.phase != Phase::Paused,
+        _ => true,
+    };
     let can = |action| rollout.actions.contains(&action) && is_due(action);
     let stands = [Action::Approve, Action::Resume, Action::Retry];
     let is_doubted = rollout.phase == Phase::Complete && rollout.reason.is_some();
@@ -94,6 +98,11 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     (!offers.is_empty()).then(|| offers.join(", or "))
 }
 
+/// Whether its window is over, and too few requests came in it.
+pub fn waits_for_traffic(rollout: &api::RolloutSummary) -> bool {
+    rollout.phase == Phase::Verifying && rollout.actions.contains(&Action::Approve)
+}
+
 /// The text, and below it what to do.
 pub fn with_advice(text: String, rollout: &api::RolloutSummary) -> String {
     match advice(rollout) {
@@ -103,9 +112,17 @@ pub fn with_advice(text: String, rollout: &api::RolloutSummary) -> String {
 }
 
 /// `a canary of 1 node, then 2 batches of 1 node`
-pub fn batches(sizes: &[u32], has_canary: bool) -> String {
+pub fn batches(sizes: &[u32], rules: &api::RolloutRules) -> String {
+    let steps = steps(sizes, rules.has_canary);
+    match sizes.iter().any(|it| *it > rules.max_unavailable) {
+        true => format!("{steps}, {} at a time", rules.max_unavailable),
+        false => steps,
+    }
+}
+
+fn steps(sizes: &[u32], has_canary: bool) -> String {
     let (canary, rest) = match (sizes, has_canary) {
-        ([], _) => return "no node is active".into(),
+        ([], _) => return "no node takes part".into(),
         ([all], false) => return format!("{} in one batch", plural(*all, "node")),
         ([canary, rest @ ..], true) => (Some(*canary), rest),
         (rest, false) => (None, rest),
@@ -161,7 +178,7 @@ mod tests {
     #[test]
     fn batches_of_one_size_are_told_once() {
         for (sizes, has_canary, told) in [
-            (&[][..], true, "no node is active"),
+            (&[][..], true, "no node takes part"),
             (&[3], false, "3 nodes in one batch"),
             (&[1], true, "a canary of 1 node"),
             (&[1; 900], false, "900 batches of 1 node"),
@@ -171,8 +188,10 @@ mod tests {
                 "a canary of 2 nodes, then 2 batches of 2 nodes, then 5 nodes",
             ),
         ] {
-            assert_eq!(batches(sizes, has_canary), told);
+            assert_eq!(steps(sizes, has_canary), told);
         }
+        let slowly = batches(&[1, 2], &crate::made::rules());
+        assert_eq!(slowly, "a canary of 1 node, then 2 nodes, 1 at a time");
     }
 
     #[test]
@@ -201,7 +220,7 @@ mod tests {
         });
         assert_eq!(
             with_advice(line(&rollout), &rollout),
-            "rollout 7 (v2): its sentence (4 % fail)\n`rollout abort 7 --fleet edge` goes back to v1"
+            "rollout 7: its sentence (4 % fail)\n`rollout abort 7 --fleet edge` goes back to v1"
         );
         rollout.message = "complete, but 4 % fail".into();
         assert_eq!(sentence(&rollout), rollout.message);
