@@ -121,8 +121,11 @@ pub fn preview(answer: &Value) -> Option<(String, String)> {
     } else {
         "."
     };
-    if let Some(ms) = seconds(&rules["verify_s"]) {
-        rest += &format!(" Each step is verified for {}.", format::duration(ms));
+    if let Some(ms) = seconds(&rules["verify_s"]).filter(|_| sizes.len() > 1) {
+        rest += &format!(
+            " Between steps it is verified for {}.",
+            format::duration(ms)
+        );
     }
     if has_canary && rules["approval"] == true {
         rest += " After the canary it waits for approval.";
@@ -143,7 +146,7 @@ pub fn frozen(freeze: &Freeze) -> (String, String) {
     };
     (
         format!("{} froze this fleet{why}", freeze.by),
-        "Pipelines cannot publish; people can.".to_owned(),
+        "Only people can publish.".to_owned(),
     )
 }
 
@@ -227,7 +230,9 @@ mod tests {
             bold,
             "Goes to 12 nodes in 3 steps, and takes at least 10 min."
         );
-        assert!(rest.contains("a canary of 1, then 4, then 7. Each step is verified for 5 min."));
+        assert!(
+            rest.contains("a canary of 1, then 4, then 7. Between steps it is verified for 5 min.")
+        );
         assert!(rest.ends_with("waits for approval. A failure rolls it back."));
         assert!(of(vec![1; 100]).1.len() < 250);
         assert_eq!(preview(&answer(None, None)), None);

@@ -25,6 +25,10 @@ pub fn offer(rollout: &RolloutSummary, action: RolloutAction) -> Offer {
     let finding = rollout.reason.as_ref().filter(|it| it.kind != "paused");
     let finding = finding.map(|it| track::sentence(&it.message));
     let (verb, label, past, asked) = match action {
+        // What a backend paused would go on by itself.
+        RolloutAction::Pause if rollout.phase == RolloutPhase::Paused => {
+            ("pause", "Keep paused", "Paused", None)
+        }
         RolloutAction::Pause => ("pause", "Pause", "Paused", None),
         RolloutAction::Resume => {
             let asked = finding.map(|it| (goes_on, format!("You accept this finding: {it}")));

@@ -16,6 +16,8 @@ const ENDPOINTS: usize = 3;
 /// An endpoint is told where a share of its answers differs by this much, or its p99 by this factor and these milliseconds.
 const SHARE_APART: f64 = 0.01;
 const SLOWER: (f64, f64) = (1.3, 20.0);
+/// A difference of fewer answers is chance.
+const ANSWERS_APART: f64 = 4.0;
 
 /// What the track needs of a `StagedRollout` besides its summary. Reading a flattened type would cost the browser a second parser.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -136,13 +138,13 @@ impl Plan {
         counted(&nodes(&self.batches), phase)
     }
 
-    /// A column a batch. Of many, the first, the one at work and the next keep theirs.
+    /// A column a batch. Of many, the first and the one at work keep theirs.
     #[must_use]
     pub fn columns(&self, phase: RolloutPhase, now_ms: i64) -> Vec<Column> {
         let (all, at) = (self.batches.len(), self.batch as usize);
         let (mut out, mut from) = (Vec::new(), 0);
         for to in 1..=all {
-            if all <= COLUMNS || to == 1 || to == all || (at..=at + 2).contains(&to) {
+            if all <= COLUMNS || to == 1 || to == all || to == at || to == at + 1 {
                 out.push(self.column(from, to, phase, now_ms));
                 from = to;
             }
@@ -183,7 +185,9 @@ impl Plan {
         let most = self.rules.max_unavailable;
         let word = match (phase, left) {
             _ if batch.passed && batch.comparison.is_some() => "verified",
-            _ if batch.passed => "done",
+            _ if batch.passed && batch.nodes.iter().any(|n| n.step == RolloutStep::Applied) => {
+                "done"
+            }
             _ if at != self.batch as usize => return String::new(),
             (RolloutPhase::Verifying, Some(ms)) => {
                 return format!(", {} to verify", format::duration(ms));
@@ -269,7 +273,8 @@ fn shares(side: &ComparedSide) -> [f64; 3] {
 fn differs(new: &ComparedSide, old: &ComparedSide) -> bool {
     let (a, b) = (shares(new), shares(old));
     // An endpoint that only the new side has is held against no failures.
-    let apart = |at: usize| (a[at] - b[at].max(0.0)).abs() >= SHARE_APART;
+    let least = SHARE_APART.max(ANSWERS_APART / new.requests as f64);
+    let apart = |at: usize| (a[at] - b[at].max(0.0)).abs() >= least;
     let p99 = new.p99_ms.zip(old.p99_ms);
     (0..3).any(apart) || p99.is_some_and(|(a, b)| a > SLOWER.0 * b && a > b + SLOWER.1)
 }

@@ -112,8 +112,9 @@ pub fn Versions(store: Store) -> impl IntoView {
         true => track::track(store, rollout),
         false => view! { <progress::Progress store page /> }.into_any(),
     };
+    let (policy, dialog) = policy::dialog(store);
     let actions = view! {
-        {policy::dialog(store)}
+        {policy}
         {move || shown.get().is_some().then(|| view! { <source::Export store page /> <rollback::RollBack store page /> })}
         <a class="button primary hide-phone" href="/configuration/editor" data-testid="edit">"Edit"</a>
     }
@@ -149,6 +150,7 @@ pub fn Versions(store: Store) -> impl IntoView {
                 </div>
             }.into_any(),
         }}
+        {dialog}
     }
 }
 

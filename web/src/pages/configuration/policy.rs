@@ -30,7 +30,7 @@ pub async fn read(store: Store) -> Result<Value, Failure> {
 }
 
 /// The button, and the dialog that it opens once the policy has been read.
-pub fn dialog(store: Store) -> AnyView {
+pub fn dialog(store: Store) -> (AnyView, AnyView) {
     let form = Form {
         open: RwSignal::new(false),
         kind: RwSignal::default(),
@@ -51,11 +51,10 @@ pub fn dialog(store: Store) -> AnyView {
         Some(()) => "Policy: frozen".to_owned(),
         None => "Policy".to_owned(),
     };
-    view! {
-        <button type="button" class="button" data-testid="policy" aria-haspopup="dialog" on:click=show>{label}</button>
-        <Dialog open=form.open title="Rollout policy" wide=true>{body(store, form)}</Dialog>
-    }
-    .into_any()
+    (
+        view! { <button type="button" class="button" data-testid="policy" aria-haspopup="dialog" on:click=show>{label}</button> }.into_any(),
+        view! { <Dialog open=form.open title="Rollout policy" wide=true>{body(store, form)}</Dialog> }.into_any(),
+    )
 }
 
 impl Form {
@@ -97,7 +96,7 @@ impl Form {
             Err(wrong) => return self.wrong.set(wrong),
         };
         let path = untrack(|| store.fleet_path("policy"));
-        let done = "The policy is saved. It holds from the next rollout on.".to_owned();
+        let done = "The policy is saved. The next rollout follows it.".to_owned();
         self.send(store, &api::change(method, path, body, done));
     }
 

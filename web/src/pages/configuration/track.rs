@@ -66,7 +66,8 @@ pub fn track(store: Store, rollout: Memo<Option<RolloutSummary>>) -> AnyView {
         })
     });
     let buttons = move || {
-        offered.track();
+        // A memo that nobody reads never runs.
+        offered.with(|_| ());
         let it = rollout.get_untracked();
         let all = it.iter().flat_map(|it| {
             let offers = it.actions.iter().map(|a| steering::offer(it, *a));
@@ -168,12 +169,14 @@ fn row(row: Row) -> AnyView {
     let class = match (row.mark, row.word.as_str()) {
         (_, "applied") => "reader",
         (Mark::Refused, _) => "word bad",
+        (_, word) if word.contains(',') => "word long",
         _ => "word",
     };
+    let title = row.refusal.unwrap_or_else(|| row.name.clone());
     view! {
-        <li title=row.refusal>
+        <li title=title>
             <MarkIcon mark=row.mark />
-            <a href=format!("/nodes/{}", row.id)>{row.name}</a>
+            <a href=format!("/nodes/{}", row.id)><bdi>{row.name}</bdi></a>
             <span class=class>{row.word}</span>
             <time>{row.time}</time>
         </li>

@@ -8,12 +8,13 @@ use leptos::prelude::*;
 
 const KEPT: &str = "columns";
 
-/// The columns as they were the last time. Whoever never chose any gets the labels too, once nodes have some.
+/// The columns as they were the last time. Whoever never chose any gets the labels in the place of the generation, once nodes have some.
 pub fn remembered(label_keys: Memo<Vec<String>>) -> RwSignal<Vec<Column>> {
     let shown = RwSignal::new(columns::chosen(browser::recall(KEPT).as_deref()));
     Effect::new(move |_| {
         if !label_keys.with(Vec::is_empty) && browser::recall(KEPT).is_none() {
-            shown.set(columns::toggled(&columns::chosen(None), Column::Labels));
+            let fewer = columns::toggled(&columns::chosen(None), Column::Generation);
+            shown.set(columns::toggled(&fewer, Column::Labels));
         }
     });
     shown

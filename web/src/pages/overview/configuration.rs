@@ -77,8 +77,8 @@ fn version(store: Store, newest: &Newest) -> impl IntoView + use<> {
     let digest = newest.digest.get(..12).unwrap_or(&newest.digest).to_owned();
     // What follows is of the newest version, so it is named where the nodes serve another.
     let (about, shown) = match now.failed {
-        Some(failed) if !running => (format!("v{failed}, rolled back"), now.version),
-        _ => ("Message".to_owned(), newest.number),
+        Some(failed) => (format!("v{failed}, rolled back"), now.version),
+        None => ("Message".to_owned(), newest.number),
     };
     view! {
         <p class="leading">
@@ -91,7 +91,7 @@ fn version(store: Store, newest: &Newest) -> impl IntoView + use<> {
         <dl class="pairs">
             <div><dt>{about}</dt><dd>{message}</dd></div>
             <div><dt>"Published"</dt><dd>{when} " by " {newest.author.clone()}</dd></div>
-            {if running { verification(store, newest.number).into_any() } else {
+            {if running { verification(store, newest.number).into_any() } else if now.failed.is_some() { ().into_any() } else {
                 view! { <div><dt>"Digest"</dt><dd><code title=newest.digest.clone()>{digest}</code></dd></div> }.into_any()
             }}
         </dl>

@@ -75,13 +75,12 @@ fn a_hundred_batches_are_folded_around_the_one_at_work() {
             "Canary: 1 node, done",
             "Batches 1 to 39: 39 nodes, done",
             "Batch 40: 1 node, paused",
-            "Batch 41: 1 node",
-            "Batches 42 to 99: 58 nodes"
+            "Batches 41 to 99: 59 nodes"
         ]
     );
     for at in [0, 1, 98, 99, 100] {
         let columns = plan(&[1; 100], at).columns(RolloutPhase::Rolling, 0);
-        assert!(columns.len() <= 5, "{at}");
+        assert!(columns.len() <= 4, "{at}");
     }
 }
 
@@ -130,6 +129,7 @@ fn new_stands_against_old_and_only_endpoints_that_differ_are_named() {
         old: side(2_000, 4, 0),
         endpoints: vec![
             endpoint("/same", side(100, 1, 0), side(200, 2, 0)),
+            endpoint("/chance", side(16, 3, 0), side(34, 5, 0)),
             endpoint("/open", side(100, 0, 0), side(200, 0, 50)),
             endpoint("/added", side(100, 9, 0), side(0, 0, 0)),
         ],
