@@ -31,6 +31,7 @@ mod dashboard_failover;
 mod dashboard_nodes;
 mod dashboard_rare;
 mod dashboard_readers;
+mod dashboard_rollouts;
 mod dashboard_versions;
 mod embedded;
 mod exactly_once;
