@@ -27,6 +27,11 @@ seed: 192.168.1.100:7000
 # `_ - . /`, a value anything printable but a comma and `=`; each at most 63 characters. As flag or variable: zone=ams,rack=r12
 #labels: {zone: ams, rack: r12}
 
+# Values for ${NAME} in versions that were published with variables, and a directory with one file for each ${secret:NAME}
+# (default: systemd's credentials directory). The environment is read after both.
+#variables: {ORDERS_HOST: "http://orders.internal:8000"}
+#secrets_dir: /etc/krakend/secrets
+
 # Gossip, UDP. Managers and nodes must reach each other here, all to all.
 #gossip_listen: 0.0.0.0:7000
 

@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/luraproject/lura/v2/config"
@@ -18,7 +17,7 @@ import (
 // step every extra_config is silently ignored.
 func parse(file string) (config.ServiceConfig, error) {
 	var cfg config.ServiceConfig
-	text, err := os.ReadFile(file)
+	text, err := readConfiguration(file)
 	if err != nil {
 		return cfg, fmt.Errorf("'%s': %w", file, err)
 	}

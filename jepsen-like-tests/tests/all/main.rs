@@ -4,6 +4,7 @@
 //! `cargo test -p jepsen-like-tests --test all NAME::` runs those of one file.
 
 // What they share.
+mod bundles;
 mod common;
 mod demand;
 mod group;

@@ -60,7 +60,7 @@ async fn a_rollout_goes_by_the_policy_waits_for_people_and_outlives_its_leaders(
         "{whole}"
     );
 
-    staged.run("rollout abort --wait", 3).await?;
+    staged.run("rollout abort --wait", 0).await?;
     ensure!(
         staged.serving().await? == [1; NODES],
         "it is watched, and can go back"

@@ -24,6 +24,7 @@ mod secret;
 mod session;
 mod staged;
 mod statistics;
+mod template;
 mod token;
 
 pub use audit::{AuditActor, AuditList, AuditRecord, AuditVerification};
@@ -64,4 +65,5 @@ pub use statistics::{
     BackendPoint, BackendTotals, EndpointSeries, EndpointTotals, ErrorTotals, Latency, NodeTotals,
     ProcessPoint, SeriesPoint, Statistics, StatisticsDetail, StatisticsPoint, Totals,
 };
+pub use template::{Rendered, Template};
 pub use token::{Token, TokenList};

@@ -4,6 +4,8 @@ mod back;
 mod lost;
 mod new;
 mod publish;
+mod source;
+mod template;
 mod wait;
 
 use std::path::{Path, PathBuf};
@@ -19,7 +21,7 @@ use krakend_settings::parse_duration;
 use super::{
     Output,
     client::{ApiClient, Ask},
-    commands::{encode, read},
+    commands::encode,
     hint::hint,
     members::{STALE, all_fleets},
     output::write_to,
@@ -30,6 +32,7 @@ use super::{
 };
 use new::{Adopt, Publish};
 use publish::{After, changes, secrets, tell};
+use source::Reading;
 
 #[derive(Subcommand)]
 pub enum Config {
@@ -43,11 +46,13 @@ pub enum Config {
     Adopt(Adopt),
     /// Check a configuration without publishing it
     Check {
-        /// The configuration; `-` reads standard input
+        /// The configuration, or its directory; `-` reads standard input
         file: PathBuf,
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
+        #[command(flatten)]
+        reading: Reading,
     },
     /// Versions of a fleet, newest first
     List {
@@ -79,7 +84,7 @@ pub enum Config {
         /// Number of the new version [default: the newest]
         #[arg(conflicts_with = "file")]
         to: Option<u64>,
-        /// Compare with this file instead of a version; `-` reads standard input
+        /// Compare with this file or directory instead of a version; `-` reads standard input
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
         /// Fleet to use
@@ -91,6 +96,8 @@ pub enum Config {
         /// Show the values of secrets (operators only), not just where they differ
         #[arg(long)]
         show_secrets: bool,
+        #[command(flatten)]
+        reading: Reading,
     },
     /// Publish an old version's content as a new version
     Rollback {
@@ -119,6 +126,9 @@ pub enum Config {
         /// File to write [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
+        /// Write it with its files or its template into this new directory
+        #[arg(long, value_name = "DIR", conflicts_with = "file")]
+        dir: Option<PathBuf>,
     },
     /// Wait until every running node of the fleet has applied a version
     ///
@@ -166,7 +176,14 @@ impl Config {
         match self {
             Self::Publish(publish) => publish.run(client, output).await,
             Self::Adopt(adopt) => adopt.run(client, output).await,
-            Self::Check { file, fleet } => check(client, &file, &fleet, output).await,
+            Self::Check {
+                file,
+                fleet,
+                reading,
+            } => {
+                let source = reading.read(client, (&file, &fleet), output).await?;
+                check(client, (&file, source.document), &fleet, output).await
+            }
             Self::List {
                 fleet,
                 before,
@@ -204,9 +221,16 @@ impl Config {
                 fleet,
                 unified,
                 show_secrets,
+                reading,
             } => {
                 let asked = (from, to, show_secrets);
-                let diff = difference(client, &fleet, asked, file.as_deref()).await?;
+                let document = match &file {
+                    Some(file) => {
+                        Some(reading.read(client, (file, &fleet), output).await?.document)
+                    }
+                    None => None,
+                };
+                let diff = difference(client, &fleet, asked, document).await?;
                 output.print(&diff, |diff| match unified {
                     true => diff.unified.trim_end().to_owned(),
                     false => changes(diff),
@@ -243,8 +267,9 @@ impl Config {
                 number,
                 fleet,
                 file,
+                dir,
             } => {
-                export(client, &fleet, number, file.as_deref()).await?;
+                export(client, &fleet, number, (file.as_deref(), dir.as_deref())).await?;
                 back::note_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
@@ -320,13 +345,18 @@ async fn version_path(
     Ok(format!("/v1/fleets/{}/versions/{number}", encode(fleet)))
 }
 
-async fn check(client: &ApiClient, file: &Path, fleet: &str, output: Output) -> anyhow::Result<()> {
+async fn check(
+    client: &ApiClient,
+    (file, body): (&Path, Vec<u8>),
+    fleet: &str,
+    output: Output,
+) -> anyhow::Result<()> {
     let summary = matches!(output, Output::Table);
     let ask = Ask {
         method: Method::POST,
         path: format!("/v1/fleets/{}/check?summary={summary}", encode(fleet)),
         headers: vec![("content-type", "application/json".into())],
-        body: read(file)?,
+        body,
         only_reads: true,
         ..Ask::default()
     };
@@ -354,21 +384,21 @@ async fn difference(
     client: &ApiClient,
     fleet: &str,
     (from, to, show_secrets): (Option<u64>, Option<u64>, bool),
-    file: Option<&Path>,
+    document: Option<Vec<u8>>,
 ) -> anyhow::Result<api::ConfigurationDiff> {
     let given = [("from", from), ("to", to)];
     let given = given.map(|(key, number)| number.map(|number| format!("{key}={number}")));
     let mut query: Vec<_> = given.into_iter().flatten().collect();
     query.push(secrets(show_secrets).to_owned());
     let path = format!("/v1/fleets/{}/diff?{}", encode(fleet), query.join("&"));
-    let Some(file) = file else {
+    let Some(body) = document else {
         return client.get(&path).await;
     };
     let ask = Ask {
         method: Method::POST,
         path,
         headers: vec![("content-type", "application/json".into())],
-        body: read(file)?,
+        body,
         only_reads: true,
         ..Ask::default()
     };
@@ -393,7 +423,7 @@ async fn export(
     client: &ApiClient,
     fleet: &str,
     number: Option<u64>,
-    to: Option<&Path>,
+    (file, dir): (Option<&Path>, Option<&Path>),
 ) -> anyhow::Result<()> {
     let number = number_or_newest(client, fleet, number).await?;
     let ask = Ask {
@@ -401,10 +431,13 @@ async fn export(
         ..Ask::default()
     };
     let document = client.ask(ask).await.map_err(with_show)?;
-    write_to(to, &document)?;
+    let flags = match dir {
+        Some(dir) => source::export(client, fleet, &document, dir).await?,
+        None => write_to(file, &document).map(|()| String::new())?,
+    };
     // Beside the document, which is byte for byte what was published.
     tell!(
-        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {number}` to avoid overwriting a newer version"
+        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {number}{flags}` to avoid overwriting a newer version"
     );
     Ok(())
 }

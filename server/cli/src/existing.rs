@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{client::ApiClient, commands::encode, hint::hint, members};
 
 /// What the trail says that was done, as the group's state words it.
-const ACTIONS: [&str; 43] = [
+const ACTIONS: [&str; 44] = [
     "abort-rollout",
     "approve-rollout",
     "change-gateway",
@@ -35,6 +35,7 @@ const ACTIONS: [&str; 43] = [
     "remove-gossip-key",
     "remove-license",
     "remove-manager",
+    "render-template",
     "remove-node",
     "reset-clock",
     "restart-fleet",

@@ -283,6 +283,8 @@ pub enum Command {
         publication: Publication,
         upload: Option<Uuid>,
         how: Box<How>,
+        /// Of a bundle; they are stored already.
+        files: Option<Vec<Digest>>,
     },
     /// `None` removes it.
     SetPolicy {
@@ -322,6 +324,13 @@ pub enum Command {
         node_id: NodeId,
         labels: Labels,
     },
+    /// A file for a bundle, compressed. With `upload` it is in staged pieces.
+    StoreFile {
+        fleet: FleetName,
+        sha256: Digest,
+        body: bytes::Bytes,
+        upload: Option<Uuid>,
+    },
 }
 
 impl Command {
@@ -336,7 +345,8 @@ impl Command {
             | Self::BeginRollout { .. }
             | Self::SteerRollout { .. }
             | Self::AdvanceRollout { .. }
-            | Self::SetLabels { .. } => ROLLOUT_LEVEL,
+            | Self::SetLabels { .. }
+            | Self::StoreFile { .. } => ROLLOUT_LEVEL,
             Self::ConfirmClock { .. }
             | Self::ResetClock { .. }
             | Self::ReportClock { .. }

@@ -81,7 +81,7 @@ pub use sketch::{FlatSketch, Sketch};
 pub use staging::{Chunk, StagedBody};
 pub use state::{
     ClusterState, DEFAULT_KEEP_VERSIONS, Fleet, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS, Meta,
-    plural,
+    StoredFile, plural,
 };
 pub use statistics::{
     BackendSample, EndpointSample, RecentSample, Sample, SampleStream, WINDOW_MS, WindowKey,

@@ -181,6 +181,10 @@ pub enum Rejected {
     NoSuchRollout(u64),
     #[error("{0}")]
     RolloutState(String),
+    #[error(
+        "the fleet has no file with the SHA-256 {0}: publish the bundle's directory, which stores its files first"
+    )]
+    NoSuchFile(Digest),
 }
 
 fn stale_parent(newest: Option<&(u64, Digest)>) -> String {

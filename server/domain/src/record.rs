@@ -1,7 +1,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{FleetName, ManagerId, Millis, NodeId, SeriesKey, TokenId, WindowKey};
+use crate::{Digest, FleetName, ManagerId, Millis, NodeId, SeriesKey, TokenId, WindowKey};
 
 /// Key of one persisted record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -74,6 +74,10 @@ pub enum RecordKey {
     Orders(FleetName),
     Rollout(FleetName, u64),
     Labels(NodeId),
+    /// A content that bundles name.
+    File(FleetName, Digest),
+    /// Which of them a version names.
+    Bundle(FleetName, u64),
 }
 
 /// A persisted record that cannot be read.

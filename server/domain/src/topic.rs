@@ -75,6 +75,8 @@ impl Topic {
             | RecordKey::AuditAnchor
             | RecordKey::RemovedManagers
             | RecordKey::Troubles
+            | RecordKey::File(..)
+            | RecordKey::Bundle(..)
             | RecordKey::Changes => None,
         }
     }

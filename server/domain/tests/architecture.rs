@@ -32,11 +32,12 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Folder and names of the dependencies of each crate, dev-dependencies left out.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 20] = [
+    const CRATES: [&str; 21] = [
         "server/domain",
         "server/api",
         "server/log",
         "server/settings",
+        "server/bundle",
         "server/redact",
         "server/connect",
         "server/cli",
@@ -79,6 +80,7 @@ fn a_crate_depends_on_lower_floors_only() {
         ("krakend-api", 0),
         ("krakend-log", 0),
         ("krakend-settings", 0),
+        ("krakend-bundle", 0),
         ("krakend-redact", 0),
         ("krakend-connect", 1),
         ("krakend-cli", 2),
@@ -95,6 +97,7 @@ fn a_crate_depends_on_lower_floors_only() {
         ("server/api", 0),
         ("server/log", 0),
         ("server/settings", 0),
+        ("server/bundle", 0),
         ("server/redact", 0),
         ("server/connect", 1),
         ("server/cli", 2),
@@ -132,7 +135,7 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
     assert!(ours("jepsen-like-tests").is_empty());
     assert!(ours("web/build").is_empty());
     assert_eq!(ours("deploy/xtask"), ["krakend-web-build"]);
-    let helpers = ["api", "connect", "log", "redact", "settings"];
+    let helpers = ["api", "bundle", "connect", "log", "redact", "settings"];
     assert_eq!(
         ours("server/cli"),
         helpers.map(|it| format!("krakend-{it}"))

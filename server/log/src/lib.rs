@@ -2,6 +2,7 @@
 //! who asks from elsewhere, and a level that changes while the program runs.
 
 pub mod console;
+mod hide;
 mod level;
 mod line;
 mod place;
@@ -17,6 +18,7 @@ use level::Levels;
 use line::SeedForm;
 use ring::{Keep, Ring};
 
+pub use hide::{hidden, hide};
 pub use level::{LevelError, read_level};
 pub use place::{Part, Place, PlaceError};
 pub use ring::Line;
@@ -66,7 +68,7 @@ pub fn init(program: Program, format: LogFormat, level: &str) {
     }
     // It would complain of a failure where it failed, and panic there.
     let written = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(|| hide::Stderr)
         .log_internal_errors(false);
     let written = match format {
         LogFormat::Text => written.event_format(SeedForm(program.prefix)).boxed(),

@@ -148,7 +148,7 @@ impl<S: Subscriber> Layer<S> for Keep {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let foreign = metadata.target() == FOREIGN;
-        let message = Text::of(event).to_string();
+        let message = crate::hidden(&Text::of(event).to_string()).into_owned();
         // KrakenD's access log would push everything else out within seconds.
         if foreign && message.starts_with("[GIN]") {
             return;

@@ -13,6 +13,7 @@ use krakend_proto::node::node_service_client::NodeServiceClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::bundles::{Bundles, Ready};
 use crate::orders::{Decision, Order, Standing, Wanted, decide};
 use crate::runtime::{Applied, ApplyError, EngineKind, Runtime};
 use crate::store::{LastGood, Store, StoreError};
@@ -34,13 +35,22 @@ pub struct Applier {
     standing: Mutex<Standing>,
     tasks: watch::Sender<Option<Task>>,
     answers: watch::Sender<Option<Acknowledgement>>,
-    /// The document that serves, as it was downloaded.
-    document: Mutex<Option<Arc<Vec<u8>>>>,
+    bundles: Bundles,
+    served: Mutex<Option<Served>>,
+    /// So that an operator's restart does not put back what an order has just replaced.
+    changing: tokio::sync::Mutex<()>,
     prepared: Mutex<Option<Prepared>>,
     /// Grows when work on an order begins and when it ends: odd while it lasts.
     turn: AtomicU64,
     /// Why the engine of the newest order is not followed, as it was told.
     unfollowed: Mutex<Option<String>>,
+}
+
+/// The document that serves.
+#[derive(Clone)]
+struct Served {
+    published: Arc<Vec<u8>>,
+    ready: Ready,
 }
 
 /// A time in which one order serves and no other is being carried out. Two are equal when nothing came between them.
@@ -63,7 +73,11 @@ enum Obstacle {
 }
 
 impl Applier {
-    pub fn new(store: Arc<Store>, runtime: Arc<dyn Runtime>) -> Result<Self, StoreError> {
+    pub fn new(
+        store: Arc<Store>,
+        runtime: Arc<dyn Runtime>,
+        bundles: Bundles,
+    ) -> Result<Self, StoreError> {
         let standing = Standing {
             seen: store.seen()?,
             last_good: store.last_good()?,
@@ -78,7 +92,9 @@ impl Applier {
             standing: Mutex::new(standing),
             tasks: watch::Sender::new(None),
             answers: watch::Sender::new(None),
-            document: Mutex::new(None),
+            bundles,
+            served: Mutex::new(None),
+            changing: tokio::sync::Mutex::new(()),
             prepared: Mutex::new(None),
             turn: AtomicU64::new(0),
             unfollowed: Mutex::new(None),
@@ -97,10 +113,15 @@ impl Applier {
             );
             return false;
         };
-        match self.runtime.apply(&document).await {
-            Ok(applied) => {
+        let published = Arc::new(document);
+        let serving = async {
+            let ready = self.bundles.ready(&published)?;
+            Ok::<_, ApplyError>((self.runtime.apply(ready.document()).await?, ready))
+        };
+        match serving.await {
+            Ok((applied, ready)) => {
                 let mut standing = self.standing();
-                self.serves(Arc::new(document));
+                *self.served() = Some(Served { published, ready });
                 standing.serving = true;
                 if let Some(good) = &mut standing.last_good {
                     good.rendered = Digest(applied.rendered_digest);
@@ -267,18 +288,14 @@ impl Applier {
         let _working = Working::on(&self.turn);
         let number = wanted.number;
         let document = self.fetch(manager.clone(), wanted).await?;
+        self.bundles.fetch(manager, &document).await?;
         self.store.set_document(&wanted.digest, &document)?;
         self.forget_prepared(wanted);
         // The dashboard shows these lines as steps (web/src/pure/steps.rs).
         let bytes = document.len();
         tracing::info!("version {number} is received, {bytes} bytes");
-        let outcome = match other {
-            Some(engine) => self.runtime.change_engine(engine, &document).await,
-            None => self.check_and_serve(number, &document).await,
-        };
-        let refusal = match outcome {
+        let refusal = match self.check_and_serve(number, &document, other).await {
             Ok(applied) => {
-                self.serves(document);
                 if let Some(engine) = other {
                     let mut standing = self.standing();
                     standing.engine = engine;
@@ -298,45 +315,68 @@ impl Applier {
         Ok(())
     }
 
-    async fn check_and_serve(&self, number: u64, document: &[u8]) -> Result<Applied, ApplyError> {
-        self.runtime.check(document).await?;
-        tracing::info!("the gateway has checked version {number}");
-        self.runtime.apply(document).await
+    async fn check_and_serve(
+        &self,
+        number: u64,
+        document: &Arc<Vec<u8>>,
+        other: Option<EngineKind>,
+    ) -> Result<Applied, ApplyError> {
+        let _alone = self.changing.lock().await;
+        let ready = self.bundles.ready(document)?;
+        let applied = match other {
+            Some(engine) => self.runtime.change_engine(engine, ready.document()).await?,
+            None => {
+                self.runtime.check(ready.document()).await?;
+                tracing::info!("the gateway has checked version {number}");
+                self.runtime.apply(ready.document()).await?
+            }
+        };
+        let published = document.clone();
+        let before = self.served().replace(Served { published, ready });
+        // The gateway before may still be ending its requests.
+        let others = [before.map(|it| it.published), self.prepared_document()];
+        self.bundles.tidy(others.iter().flatten().chain([document]));
+        Ok(applied)
     }
 
-    fn serves(&self, document: Arc<Vec<u8>>) {
-        let mut kept = self.document.lock().unwrap_or_else(PoisonError::into_inner);
-        *kept = Some(document);
+    fn served(&self) -> MutexGuard<'_, Option<Served>> {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The document of the version that serves, as it was published.
-    pub fn served_document(&self) -> Option<Arc<Vec<u8>>> {
-        let kept = self.document.lock().unwrap_or_else(PoisonError::into_inner);
-        self.applied().and(kept.clone())
+    /// The version that serves, as its gateway got it.
+    pub fn served_document(&self) -> Option<Ready> {
+        self.applied()?;
+        self.served().as_ref().map(|it| it.ready.clone())
     }
 
-    /// Starts the gateway anew from what it serves.
+    /// Starts the gateway anew from what it serves, with variables and secrets as they are at this moment.
     ///
     /// # Errors
     /// The gateway before serves on.
     pub async fn restart(&self) -> Result<Applied, ApplyError> {
-        // What it would be started from after the next reboot.
-        if let Err(error) = self.restore_document() {
+        let _alone = self.changing.lock().await;
+        let served = self.served().clone();
+        let Some((
+            good,
+            Served {
+                published,
+                ready: before,
+            },
+        )) = self.applied().zip(served)
+        else {
+            return self.runtime.restart().await;
+        };
+        // What it would be started from after the next reboot; somebody else may have changed it.
+        if let Err(error) = self.store.set_document(&good.digest, &published) {
             tracing::error!("cannot rewrite the stored configuration: {error}");
         }
-        self.runtime.restart().await
-    }
-
-    /// Writes the stored document of the version that serves anew, in case somebody else has changed it.
-    fn restore_document(&self) -> Result<(), StoreError> {
-        let kept = {
-            let kept = self.document.lock().unwrap_or_else(PoisonError::into_inner);
-            kept.clone()
-        };
-        match (self.applied(), kept) {
-            (Some(good), Some(document)) => self.store.set_document(&good.digest, &document),
-            _ => Ok(()),
+        let ready = self.bundles.ready(&published)?;
+        if ready.document() == before.document() {
+            return self.runtime.restart().await;
         }
+        let applied = self.runtime.apply(ready.document()).await?;
+        *self.served() = Some(Served { published, ready });
+        Ok(applied)
     }
 
     fn keep(&self, order: &Order, wanted: &Wanted, rendered: Digest) -> Result<(), StoreError> {
@@ -375,7 +415,7 @@ impl Applier {
             number: wanted.number,
             digest: wanted.digest.0.to_vec().into(),
             rendered_digest: Default::default(),
-            refusal: text,
+            refusal: krakend_log::hidden(&text).into_owned(),
         }));
     }
 

@@ -9,6 +9,7 @@
 
 pub mod api;
 pub mod applier;
+pub mod bundles;
 pub mod cli;
 mod clock;
 pub mod cluster;

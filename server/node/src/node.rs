@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::api;
 use crate::applier::Applier;
+use crate::bundles::{Bundles, Ready};
 use crate::clock;
 use crate::comparing::Comparing;
 use crate::control::{self, Requests};
@@ -69,8 +70,9 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     let taken_up = tokio::time::timeout(WRITTEN_WITHIN, &mut taking_up).await;
     let taken_up = taken_up.ok().transpose()?.transpose()?;
     let local = local_document(&settings)?;
-    let runtime = start_gateway(&settings, &store, local.as_deref()).await?;
-    let applier = Arc::new(Applier::new(store.clone(), runtime.clone())?);
+    let bundles = Bundles::new(&settings);
+    let runtime = start_gateway(&settings, (&store, &bundles), local.as_deref()).await?;
+    let applier = Arc::new(Applier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(Totals::default());
     let board = Arc::new(StatusBoard::new(
         settings.clone(),
@@ -174,7 +176,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     });
     let served = {
         let applier = applier.clone();
-        Box::new(move || applier.served_document())
+        Box::new(move || Some(Arc::new(applier.served_document()?.document().to_vec())))
     };
     let applying = tokio::spawn(async move { applier.run().await });
     tokio::spawn({
@@ -325,15 +327,16 @@ fn local_document(settings: &Settings) -> anyhow::Result<Option<Vec<u8>>> {
 
 async fn start_gateway(
     settings: &Settings,
-    store: &Store,
+    (store, bundles): (&Store, &Bundles),
     local: Option<&[u8]>,
 ) -> anyhow::Result<Arc<dyn Runtime>> {
     let last = store.last_good()?;
     let chosen = last.and_then(|good| good.engine);
     let last = last.and_then(|good| store.document(&good.digest, &good.body_sha256));
+    let last = last.and_then(|document| bundles.ready(&Arc::new(document)).ok());
     let listen = settings
         .listen
-        .unwrap_or_else(|| address_of(last.as_deref().or(local)));
+        .unwrap_or_else(|| address_of(last.as_ref().map(Ready::document).or(local)));
     let kind = settings.gateway.with(settings.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, store.path("gateway"));
     options.chosen = chosen;

@@ -11,7 +11,7 @@ mod tests;
 mod text;
 
 pub use json::{hide_in_json, placeholders, push_token};
-pub use names::is_secret_name;
+pub use names::{is_secret_name, may_name_secret};
 pub use text::hide_in_text;
 
 /// Gives what stands in the place of a secret.

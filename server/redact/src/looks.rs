@@ -88,7 +88,7 @@ fn is_uuid(word: &str) -> bool {
     parts.eq(UUID) && word.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
 }
 
-/// A value that somebody fills in later: `$PASSWORD`, `${PASSWORD}`, `{{ .password }}`.
+/// A value that somebody fills in later: `$PASSWORD`, `${PASSWORD}`, `${secret:password}`, `{{ .password }}`.
 pub fn is_reference(value: &str) -> bool {
     let value = value.trim();
     let name = |text: &str| {
@@ -102,6 +102,8 @@ pub fn is_reference(value: &str) -> bool {
     inner("${", "}")
         .or(value.strip_prefix('$'))
         .is_some_and(name)
+        || (inner("${secret:", "}").or(inner("${json:", "}")))
+            .is_some_and(|it| !it.contains([':', '}', ' ']))
         || inner("{{", "}}").is_some_and(|it: &str| !it.contains("}}"))
 }
 

@@ -8,11 +8,11 @@ use krakend_log::tell;
 use super::{
     lost,
     publish::{self, After, Told},
+    source::Reading,
 };
 use crate::{
     Output,
     client::{ApiClient, Ask},
-    commands::read,
     nodes,
     rollout::Start,
     tables::plural,
@@ -22,7 +22,7 @@ const CONFIRMED: &str = "confirm_removals=true";
 
 #[derive(clap::Args)]
 pub struct Publish {
-    /// The configuration; `-` reads standard input
+    /// The configuration, or a directory with it and the files that it names; `-` reads standard input
     file: PathBuf,
     /// Fleet to use
     #[arg(long, default_value = "default")]
@@ -42,6 +42,8 @@ pub struct Publish {
     after: After,
     #[command(flatten)]
     start: Box<Start>,
+    #[command(flatten)]
+    reading: Box<Reading>,
 }
 
 #[derive(clap::Args)]
@@ -66,7 +68,10 @@ pub struct Adopt {
 impl Publish {
     pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
         let fleet = self.fleet.as_str();
-        let body = read(&self.file)?;
+        let source = self
+            .reading
+            .read(client, (&self.file, fleet), output)
+            .await?;
         let mut parameters = self.start.prepare(client, fleet).await?;
         let (mut parent, mut confirmed) = (self.parent, self.yes);
         if output == Output::Table {
@@ -75,10 +80,11 @@ impl Publish {
                 parent = Some(lost::newest_digest(client, fleet).await?);
             }
             let asks = !self.yes && lost::may_ask(output);
-            confirmed |= lost::tell(client, (&body, fleet), asks).await?;
+            confirmed |= lost::tell(client, (&source.document, fleet), asks).await?;
         }
         parameters.extend(confirmed.then(|| CONFIRMED.to_owned()));
-        let asked = (body, fleet, self.message.as_str());
+        source.store(client, fleet).await?;
+        let asked = (source.document, fleet, self.message.as_str());
         let published = publish::publish(client, asked, parent.as_deref(), &parameters).await?;
         let told = publish::tell(client, (fleet, &published), "", self.after, output).await?;
         warn(&published, &told, (&self.start, confirmed), output);
@@ -123,12 +129,16 @@ fn warning(
     told: &Told,
     (start, confirmed): (&Start, bool),
 ) -> Option<String> {
+    if published.unchanged {
+        let text = "nothing was published, so the rollout flags change nothing";
+        return start.names_a_rule().then(|| text.into());
+    }
     if published.rollout.is_none() {
         let why = match published.number {
             1 => ", as a fleet's first version always does",
             _ => "",
         };
-        let is_ignored = start.names_a_rule() && !published.unchanged;
+        let is_ignored = start.names_a_rule();
         return is_ignored.then(|| format!("v{} goes to all nodes at once{why}", published.number));
     }
     let removed = told.diff.as_ref()?.endpoints_removed;

@@ -82,12 +82,14 @@ pub struct How {
     pub attended: bool,
     /// The content is that of this earlier version, and is meant as a way back.
     pub back_to: Option<u64>,
+    /// Only the nodes can tell whether it would serve, so they prepare it even without a policy.
+    pub needs_preparing: bool,
 }
 
 impl How {
     /// Whether it asks for a staged rollout even in a fleet without a policy.
     pub fn wants_stages(&self) -> bool {
-        self.policy != Policy::default() || self.urgent.is_some()
+        self.policy != Policy::default() || self.urgent.is_some() || self.needs_preparing
     }
 }
 

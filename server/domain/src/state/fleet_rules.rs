@@ -18,6 +18,20 @@ impl ClusterState {
         self.labels.get(&node)
     }
 
+    /// A misspelt label would quietly make for one canary. A fleet without nodes may yet get it.
+    pub(super) fn expect_label(&self, fleet: &FleetName, policy: &Policy) -> Result<(), Rejected> {
+        let Some(crate::Canary::Each(key)) = &policy.canary else {
+            return Ok(());
+        };
+        let mut nodes = self.nodes_of(fleet).peekable();
+        if nodes.peek().is_none() || nodes.any(|it| self.label(it.id, key).is_some()) {
+            return Ok(());
+        }
+        Err(Rejected::RolloutState(format!(
+            "no node of fleet {fleet} has the label `{key}`: correct it, or add it to `labels` in the nodes' settings"
+        )))
+    }
+
     pub fn label(&self, node: NodeId, key: &str) -> Option<&str> {
         self.labels(node)?.get(key).map(String::as_str)
     }
@@ -55,6 +69,7 @@ impl Transaction<'_> {
         }
         let text = match policy {
             Some(policy) => {
+                self.state.expect_label(fleet, policy)?;
                 self.state.policies.insert(fleet.clone(), policy.clone());
                 format!("{by} set the rollout policy of fleet {fleet}: {policy}")
             }

@@ -56,6 +56,7 @@ impl Transaction<'_> {
         for number in versions.keys() {
             self.changed_once(RecordKey::Version(name.clone(), *number));
         }
+        self.forget_files();
         let tokens = self.state.join_tokens.values();
         let tokens = tokens.filter(|token| token.fleet == *name);
         for id in tokens.map(|token| token.id).collect::<Vec<_>>() {

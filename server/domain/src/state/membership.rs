@@ -167,6 +167,7 @@ impl Transaction<'_> {
         self.forget_former_nodes();
         self.forget_said_of_nobody();
         self.forget_given_up();
+        self.forget_files();
         self.forget_ended_tokens();
         self.forget_totals();
         self.tell_license_state();

@@ -7,6 +7,7 @@ mod configuration;
 mod departed;
 mod ended_tokens;
 mod epoch;
+mod files;
 mod fleet_rules;
 mod fleets;
 mod former_nodes;
@@ -53,13 +54,14 @@ use uuid::Uuid;
 use crate::rollout::Orders;
 use crate::series::Windows;
 use crate::{
-    Applied, AuditAnchor, AuditRecord, BackupStatus, Changes, ClockRecord, Command, DrainOrder,
-    Event, FileDrift, FleetName, FormerGroup, FormerNode, Freeze, GatewayKind, How,
+    Applied, AuditAnchor, AuditRecord, BackupStatus, Changes, ClockRecord, Command, Digest,
+    DrainOrder, Event, FileDrift, FleetName, FormerGroup, FormerNode, Freeze, GatewayKind, How,
     IdempotencyRecord, JoinTokenRecord, Keyring, Labels, LicenseNotes, LicenseRecord, LicenseState,
     LogEntry, ManagerId, ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote,
     Outcome, Policy, RecentSample, Rejected, Rollout, SecretRecord, SeriesMeta, StagedBody,
     TokenId, TokenRecord, TokenScope, Trouble, VersionRecord, WindowKey, statistics::NodeWindow,
 };
+pub use files::StoredFile;
 use node_table::NodeTable;
 pub use pruning::{DEFAULT_KEEP_VERSIONS, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS};
 use transaction::Transaction;
@@ -120,6 +122,9 @@ pub struct ClusterState {
     pub(crate) orders: OrdMap<FleetName, Orders>,
     pub(crate) rollouts: OrdMap<(FleetName, u64), Arc<Rollout>>,
     pub(crate) labels: OrdMap<NodeId, Labels>,
+    pub(crate) files: OrdMap<(FleetName, Digest), StoredFile>,
+    /// The files that each version names.
+    pub(crate) bundles: OrdMap<(FleetName, u64), Vec<Digest>>,
 }
 
 /// Facts about the state as a whole.
@@ -309,10 +314,17 @@ impl Transaction<'_> {
                 publication,
                 upload,
                 how,
-            } => match upload {
-                Some(upload) => self.apply_publish_staged(*upload, publication, how),
-                None => self.apply_publish(publication, how),
-            },
+                files,
+            } => self.with_files(&publication.fleet, files.as_ref(), |this| match upload {
+                Some(upload) => this.apply_publish_staged(*upload, publication, how),
+                None => this.apply_publish(publication, how),
+            }),
+            Command::StoreFile {
+                fleet,
+                sha256,
+                body,
+                upload,
+            } => self.apply_store_file((fleet, *sha256), body, *upload),
             Command::SetPolicy { fleet, policy, by } => {
                 self.apply_set_policy(fleet, policy.as_ref(), by)
             }

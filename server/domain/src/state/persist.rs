@@ -84,6 +84,8 @@ impl ClusterState {
             RecordKey::Orders(fleet) => self.orders.get(fleet).map(encode),
             RecordKey::Rollout(fleet, id) => self.rollout(fleet, *id).map(encode),
             RecordKey::Labels(id) => self.labels.get(id).map(encode),
+            RecordKey::File(fleet, sha256) => self.file(fleet, sha256).map(encode),
+            RecordKey::Bundle(fleet, number) => self.files_of(fleet, *number).as_ref().map(encode),
         }
     }
 
@@ -169,6 +171,8 @@ impl ClusterState {
             .chain(self.orders.keys().cloned().map(RecordKey::Orders))
             .chain((self.rollouts.keys()).map(|(fleet, id)| RecordKey::Rollout(fleet.clone(), *id)))
             .chain(self.labels.keys().copied().map(RecordKey::Labels))
+            .chain((self.files.keys()).map(|it| RecordKey::File(it.0.clone(), it.1)))
+            .chain((self.bundles.keys()).map(|it| RecordKey::Bundle(it.0.clone(), it.1)))
     }
 
     /// Every record, grouped by kind, keys in order within it: two equal states give equal bytes.
@@ -294,6 +298,14 @@ impl ClusterState {
             RecordKey::Rollout(fleet, id) => {
                 self.rollouts
                     .insert((fleet.clone(), *id), decode(&key, value)?);
+            }
+            RecordKey::File(fleet, sha256) => {
+                self.files
+                    .insert((fleet.clone(), *sha256), decode(&key, value)?);
+            }
+            RecordKey::Bundle(fleet, number) => {
+                self.bundles
+                    .insert((fleet.clone(), *number), decode(&key, value)?);
             }
             RecordKey::Labels(id) => {
                 self.labels.insert(*id, decode(&key, value)?);

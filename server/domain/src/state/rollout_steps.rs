@@ -334,7 +334,14 @@ fn not_now(rollout: &Rollout, action: Action) -> Rejected {
     let possible = Action::ALL.into_iter().filter(|it| rollout.allows(*it));
     let possible: Vec<_> = possible.map(Action::verb).collect();
     let advice = match (possible.as_slice(), action, rollout.phase) {
-        ([], Action::Abort, Phase::Complete) => "; `config rollback` goes back".into(),
+        ([], Action::Abort, Phase::Complete) => match rollout.change {
+            Change::Version => "; `config rollback` goes back".into(),
+            Change::Gateway(_) => "; `fleets gateway` changes the engine again".into(),
+            Change::Restart => String::new(),
+        },
+        ([first @ .., last], ..) if first.len() > 1 => {
+            format!("; you can {} or {last} it", first.join(", "))
+        }
         ([], ..) => String::new(),
         (possible, ..) => format!("; you can {} it", possible.join(" or ")),
     };

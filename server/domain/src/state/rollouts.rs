@@ -57,9 +57,13 @@ impl ClusterState {
         {
             return Ok(true);
         }
-        if let Some(failed) =
-            (self.rollouts(fleet)).find(|it| it.barred && it.digest == asked.digest)
-        {
+        // What failed on requests for the endpoints that it removes is another matter once that is confirmed.
+        let is_excused = |it: &Rollout| {
+            let is_new = how.removals_confirmed && !it.how.removals_confirmed;
+            is_new && matches!(it.reason, Some(Reason::ClientErrors { .. }))
+        };
+        let failed = (self.rollouts(fleet)).find(|it| it.barred && it.digest == asked.digest);
+        if let Some(failed) = failed.filter(|it| !is_excused(it)) {
             return Err(Rejected::FailedContent {
                 version: failed.version,
                 reason: failed
@@ -71,6 +75,7 @@ impl ClusterState {
             });
         }
         self.expect_unfrozen(fleet, how)?;
+        self.expect_label(fleet, &how.policy)?;
         let is_staged = self.policy(fleet).is_some()
             || how.wants_stages()
             || self.latest_rollout(fleet).is_some_and(|it| !it.is_over());
@@ -138,6 +143,7 @@ impl Transaction<'_> {
     ) -> Result<Applied, Rejected> {
         self.state.expect_fleet(fleet)?;
         self.state.expect_unfrozen(fleet, how)?;
+        self.state.expect_label(fleet, &how.policy)?;
         if let Some(other) = self.state.latest_rollout(fleet).filter(|it| !it.is_over()) {
             return Err(Rejected::RolloutState(format!(
                 "{} is still being rolled out: wait for it, or end it with `{}`",

@@ -52,6 +52,16 @@ impl Transaction<'_> {
         publication: &Publication,
         how: &How,
     ) -> Result<Applied, Rejected> {
+        let whole = Publication {
+            body: self.staged_body(upload)?,
+            ..publication.clone()
+        };
+        let published = self.apply_publish(&whole, how)?;
+        self.forget_staged(upload);
+        Ok(published)
+    }
+
+    pub(super) fn staged_body(&self, upload: Uuid) -> Result<Bytes, Rejected> {
         let missing = || Rejected::NotStaged;
         let staged = self.state.staged.get(&upload).ok_or_else(missing)?;
         let mut body = Vec::new();
@@ -59,13 +69,7 @@ impl Transaction<'_> {
             let chunk = self.state.staged_chunks.get(&(upload, part));
             body.extend_from_slice(chunk.ok_or_else(missing)?);
         }
-        let whole = Publication {
-            body: Bytes::from(body),
-            ..publication.clone()
-        };
-        let published = self.apply_publish(&whole, how)?;
-        self.forget_staged(upload);
-        Ok(published)
+        Ok(body.into())
     }
 
     pub(super) fn apply_drop_staged(&mut self, upload: Uuid) -> Result<Applied, Rejected> {
@@ -91,7 +95,7 @@ impl Transaction<'_> {
         }
     }
 
-    fn forget_staged(&mut self, upload: Uuid) {
+    pub(super) fn forget_staged(&mut self, upload: Uuid) {
         let Some(body) = self.state.staged.remove(&upload) else {
             return;
         };

@@ -1,4 +1,5 @@
 mod ended_tokens;
+mod files;
 mod fleets;
 mod former_nodes;
 mod forming;

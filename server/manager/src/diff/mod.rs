@@ -1,5 +1,6 @@
 //! What is different between two KrakenD documents, as an operator says it. Pure: documents in, changes out.
 
+mod bundle;
 mod endpoints;
 mod hider;
 mod text;
@@ -36,12 +37,13 @@ pub fn structural(old: &Value, new: &Value) -> Difference {
         changes: Vec::new(),
     };
     changes.extend(outside(old, new));
+    changes.extend(bundle::compare(old, new));
     difference.changes = changes;
     difference
 }
 
 fn outside(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
-    let leaves = values::compare_fields(old, new, &["endpoints"]);
+    let leaves = values::compare_fields(old, new, &["endpoints", krakend_bundle::KEY]);
     leaves
         .into_iter()
         .map(|leaf| ConfigurationChange {

@@ -277,6 +277,14 @@ impl Caller {
         }
     }
 
+    /// The same for a fleet.
+    pub fn may_change_fleet(&self, fleet: &FleetName) -> Result<(), Failure> {
+        match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {
+            None => Ok(()),
+            Some(scope) => self.within(scope, Some(fleet)),
+        }
+    }
+
     /// The same for what is asked of a manager, which belongs to no fleet.
     pub fn may_change_managers(&self) -> Result<(), Failure> {
         match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {

@@ -20,7 +20,7 @@ use utoipa::IntoParams;
 use super::{
     Api,
     access::{Caller, Operator, Viewer},
-    conditional,
+    bundles, conditional,
     document::{compress, document, without_secrets},
     findings, large,
     openapi::common,
@@ -267,14 +267,21 @@ pub async fn publish(
         message: query.message.clone(),
     };
     let asked = (&caller, &headers, request);
-    submit(&api, asked, (publication, how), findings::told(&report)).await
+    let files = bundles::files(&body)?;
+    submit(
+        &api,
+        asked,
+        (publication, how, files),
+        findings::told(&report),
+    )
+    .await
 }
 
 /// Proposes a publication, in pieces where it is large.
 pub(super) async fn submit(
     api: &Api,
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
-    (publication, how): (Publication, How),
+    (publication, how, files): (Publication, How, Option<Vec<Digest>>),
     warnings: api::Checked,
 ) -> Result<Response, Failure> {
     let (fleet, parent) = (publication.fleet.clone(), publication.parent);
@@ -295,7 +302,9 @@ pub(super) async fn submit(
             return Ok(answer);
         }
     }
-    let prepared = large::prepare(api, publication).await?.with(api, how);
+    let prepared = large::prepare(api, publication)
+        .await?
+        .with(api, how, files);
     let upload = prepared.upload();
     let written = write::submit(api, caller, headers, request, prepared.command).await;
     // Also after a success: a repeated request is answered without using its pieces.

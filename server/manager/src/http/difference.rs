@@ -237,9 +237,10 @@ pub async fn rollback(
         attended: attended.by(&caller),
         ..How::default()
     };
-    let caller = caller.doing("rollback");
+    let (caller, to) = (caller.doing("rollback"), asked.to);
     let asked = (&caller, &headers, &request[..]);
-    configuration::submit(&api, asked, (publication, how), told).await
+    let files = (api.group).look(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
+    configuration::submit(&api, asked, (publication, how, files), told).await
 }
 
 async fn prepare_rollback(

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use krakend_domain::{Chunk, Command, How, Publication, ROLLOUT_LEVEL};
+use krakend_domain::{Chunk, Command, Digest, How, Publication, ROLLOUT_LEVEL};
 use uuid::Uuid;
 
 use super::{Api, deadline, problem::Failure};
@@ -27,12 +28,23 @@ pub async fn prepare(api: &Api, publication: Publication) -> Result<Prepared, Fa
         });
     }
     // In a box of its own: it is large, and seldom needed.
-    Box::pin(stage(api, publication)).await
+    let upload = Box::pin(stage(api, publication.body.clone())).await?;
+    let publication = Publication {
+        body: Bytes::new(),
+        ..publication
+    };
+    Ok(Prepared {
+        command: Command::PublishStaged {
+            upload,
+            publication,
+        },
+        upload: Some(upload),
+    })
 }
 
-async fn stage(api: &Api, publication: Publication) -> Result<Prepared, Failure> {
+/// Proposes the pieces of a body, and gives their upload.
+pub async fn stage(api: &Api, body: Bytes) -> Result<Uuid, Failure> {
     let upload = Uuid::new_v4();
-    let body = publication.body.clone();
     let parts = u32::try_from(body.len().div_ceil(Chunk::MAX_BYTES)).unwrap_or(u32::MAX);
     let pieces = (0..parts).map(|part| {
         let start = part as usize * Chunk::MAX_BYTES;
@@ -50,29 +62,20 @@ async fn stage(api: &Api, publication: Publication) -> Result<Prepared, Failure>
     let staged = stream::iter(pieces)
         .buffer_unordered(AT_ONCE)
         .try_for_each(|_| std::future::ready(Ok(())));
-    let prepared = Prepared {
-        command: Command::PublishStaged {
-            upload,
-            publication: Publication {
-                body: bytes::Bytes::new(),
-                ..publication
-            },
-        },
-        upload: Some(upload),
-    };
     if let Err(error) = staged.await {
-        discard(api, prepared.upload).await;
+        discard(api, Some(upload)).await;
         return Err(error.into());
     }
     // For the entry that publishes.
     deadline::next_step();
-    Ok(prepared)
+    Ok(upload)
 }
 
 impl Prepared {
     /// With its author's word on the rollout. A group below that feature level has neither policies nor freezes, so only a wish for
     /// stages matters there, and is refused.
-    pub fn with(mut self, api: &Api, how: How) -> Self {
+    pub fn with(mut self, api: &Api, mut how: How, files: Option<Vec<Digest>>) -> Self {
+        how.needs_preparing = files.is_some();
         let level = api.group.look(|state| state.meta().feature_level);
         let matters = how.wants_stages() || (how != How::default() && level >= ROLLOUT_LEVEL);
         if let Some(publication) = self.command.publication().filter(|_| matters) {
@@ -80,6 +83,7 @@ impl Prepared {
                 publication: publication.clone(),
                 upload: self.upload,
                 how: Box::new(how),
+                files,
             };
         }
         self

@@ -4,6 +4,7 @@ mod access;
 mod alarms;
 mod assets;
 mod audit;
+mod bundles;
 mod clock;
 mod compression;
 mod conditional;
@@ -188,6 +189,13 @@ fn with_documents() -> Vec<Route> {
             get(difference::between).post(difference::against),
         ),
         ("/v1/fleets/{fleet}/check", post(configuration::check)),
+        (
+            "/v1/fleets/{fleet}/files/{sha256}",
+            axum::routing::put(bundles::store)
+                .layer(middleware::from_fn(deadline::for_all_steps))
+                .get(bundles::export),
+        ),
+        ("/v1/fleets/{fleet}/render", post(bundles::render)),
     ]
 }
 

@@ -136,6 +136,7 @@ impl From<Rejected> for Failure {
             Rejected::Frozen { .. } => (StatusCode::CONFLICT, "frozen"),
             Rejected::FailedContent { .. } => (StatusCode::CONFLICT, "failed-content"),
             Rejected::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),
+            Rejected::NoSuchFile(_) => (StatusCode::CONFLICT, "no-such-file"),
             Rejected::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
             _ => (StatusCode::CONFLICT, "rejected"),
         };

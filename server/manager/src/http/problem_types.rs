@@ -19,7 +19,7 @@ const TYPES: &[(u16, &str)] = &[
     (
         409,
         "already-newest ambiguous-name catching-up clock-held clock-not-held failed-content feature-level fleet-in-use frozen \
-         gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-newer-secret no-successor \
+         gossip-key-awaited gossip-key-in-use last-admin-token last-voter no-krakend no-newer-secret no-such-file no-successor \
          node-refuses node-silent not-restarted not-supported quorum-at-risk refused rejected removed-manager rollout-state \
          secret-not-held silent-manager stale-parent still-there token-text-gone too-many wiped-manager",
     ),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use krakend_domain::{Digest, VersionRecord};
+use krakend_domain::{Digest, StoredFile, VersionRecord};
 use sha2::Digest as _;
 use tokio::sync::OnceCell;
 
@@ -22,9 +22,15 @@ pub struct Unpacked {
     pub sha256: Digest,
 }
 
-struct Kept {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Key {
     /// No two versions have the same.
-    generation: u64,
+    Generation(u64),
+    File(Digest),
+}
+
+struct Kept {
+    key: Key,
     asked: Instant,
     document: Arc<OnceCell<Result<Unpacked, String>>>,
 }
@@ -35,15 +41,22 @@ pub struct Documents(Mutex<Vec<Kept>>);
 
 impl Documents {
     pub async fn get(&self, version: &VersionRecord) -> Result<Unpacked, String> {
+        self.unpacked(Key::Generation(version.generation), &version.body)
+            .await
+    }
+
+    pub async fn file(&self, sha256: Digest, file: &StoredFile) -> Result<Unpacked, String> {
+        self.unpacked(Key::File(sha256), &file.body).await
+    }
+
+    async fn unpacked(&self, key: Key, packed: &Bytes) -> Result<Unpacked, String> {
         let document = {
             let mut all = self.lock();
-            let at = all
-                .iter()
-                .position(|it| it.generation == version.generation);
+            let at = all.iter().position(|it| it.key == key);
             let document = at.map(|at| all.remove(at).document).unwrap_or_default();
             all.truncate(MAX_KEPT - 1);
             let kept = Kept {
-                generation: version.generation,
+                key,
                 asked: Instant::now(),
                 document: document.clone(),
             };
@@ -51,7 +64,7 @@ impl Documents {
             document
         };
         let unpacked = document.get_or_init(|| async {
-            let packed = version.body.clone();
+            let packed = packed.clone();
             let unpacked = tokio::task::spawn_blocking(move || unpack(&packed)).await;
             unpacked.map_err(|error| error.to_string())?
         });

@@ -190,6 +190,19 @@ impl NodeService for Service {
         let fleet = fleet.await?;
         let fleet =
             fleet.ok_or_else(|| Status::permission_denied("this node is not registered"))?;
+        // A node that asks for a file has the document that names it, so this manager has the file, too.
+        if let Some(file) = (self.port.group).look(|state| state.file(&fleet, &digest).cloned()) {
+            let file = self
+                .port
+                .sessions
+                .rollouts
+                .documents
+                .file(digest, &file)
+                .await;
+            let file =
+                file.map_err(|error| Status::data_loss(format!("file {digest}: {error}")))?;
+            return Ok(Response::new(in_chunks(file.body)));
+        }
         let version = find(&self.port, FIND_WITHIN, |state| {
             state.version_by_digest(&fleet, &digest).cloned()
         });

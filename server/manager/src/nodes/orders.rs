@@ -10,6 +10,8 @@ use krakend_redact::without_secrets;
 
 use super::{NodePort, ask::ask_here, session::MAX_TEXT};
 
+const TOO_OLD: &str = "its version of krakend-node cannot do this: upgrade it";
+
 /// What a node is to be told.
 #[derive(Clone, Debug)]
 pub struct Standing {
@@ -17,6 +19,7 @@ pub struct Standing {
     order: NodeOrder,
     /// Nodes download by digest, and get the newest version with that content, whose blanks may differ.
     source: Option<Arc<VersionRecord>>,
+    is_bundle: bool,
 }
 
 impl Standing {
@@ -30,6 +33,7 @@ impl Standing {
         let source = version.and_then(|it| state.version_by_digest(fleet, &it.digest));
         Self {
             epoch: state.meta().epoch,
+            is_bundle: state.files_of(fleet, order.version).is_some(),
             order,
             source: source.cloned(),
         }
@@ -39,6 +43,21 @@ impl Standing {
     pub fn key(&self) -> (u64, u64, Option<u64>) {
         let source = self.source.as_ref().map(|it| it.number);
         (self.epoch, self.order.generation, source)
+    }
+
+    /// What stands for the answer of a node that knows no bundles. It would serve one without its files, and with references for
+    /// secrets, so it is not told.
+    pub fn beyond(&self, port: &NodePort, node_id: NodeId) -> Option<wire::Acknowledgement> {
+        let source = self.source.as_ref().filter(|_| self.is_bundle)?;
+        let session = port.sessions.info(node_id);
+        (!session.is_some_and(|it| it.prepares)).then(|| wire::Acknowledgement {
+            epoch: self.epoch,
+            generation: self.order.generation,
+            number: self.order.version,
+            digest: source.digest.0.to_vec().into(),
+            rendered_digest: Default::default(),
+            refusal: format!("the version is a bundle, and {TOO_OLD}"),
+        })
     }
 
     pub async fn on_the_wire(&self, port: &NodePort) -> Result<wire::Desired, String> {
@@ -73,8 +92,10 @@ pub async fn prepare(
 ) -> Result<Option<String>, String> {
     let session = port.sessions.info(node_id).ok_or("it has no session")?;
     if !session.prepares {
-        let too_old = "its version of krakend-node cannot do this: upgrade it";
-        return Ok((rollout.change != Change::Version).then(|| too_old.into()));
+        let is_bundle =
+            |state: &ClusterState| state.files_of(&rollout.fleet, rollout.version).is_some();
+        let is_beyond = rollout.change != Change::Version || port.group.look(is_bundle);
+        return Ok(is_beyond.then(|| TOO_OLD.into()));
     }
     let order = NodeOrder {
         version: rollout.version,

@@ -211,6 +211,10 @@ async fn talk(
         let order = port.group.look(|state| Standing::of(state, node_id));
         if let Some(order) = order.filter(|order| sent != Some(order.key())) {
             sent = Some(order.key());
+            if let Some(refusal) = order.beyond(port, node_id) {
+                acknowledge(port, node_id, refusal).await?;
+                continue;
+            }
             match order.on_the_wire(port).await {
                 Ok(desired) => say(out, Out::Desired(desired)).await?,
                 Err(error) => {

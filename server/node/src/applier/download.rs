@@ -22,6 +22,8 @@ pub enum DownloadError {
     Digest,
     #[error("the download took longer than {WITHIN:?}")]
     Timeout,
+    #[error(transparent)]
+    Disk(#[from] crate::disk::DiskError),
 }
 
 /// Downloads the version's document and proves its digest.

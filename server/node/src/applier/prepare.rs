@@ -42,14 +42,24 @@ impl Applier {
         let Some(wanted) = &order.version else {
             return Ok(None);
         };
-        let document = self.fetch(manager, wanted).await;
+        let document = self.fetch(manager.clone(), wanted).await;
         let document = document.map_err(|error| error.to_string())?;
         *self.prepared() = Some(Prepared {
             body_sha256: wanted.body_sha256,
             document: document.clone(),
         });
+        let files = self.bundles.fetch(&manager, &document).await;
+        files.map_err(|error| error.to_string())?;
         let number = wanted.number;
-        let refusal = match self.runtime.rehearse(engine, &document).await {
+        let trying = async {
+            let ready = self.bundles.ready(&document)?;
+            let specs = self.bundles.specs(&document)?;
+            self.runtime.rehearse(engine, ready.document()).await?;
+            self.runtime
+                .try_specs(engine, ready.document(), &specs)
+                .await
+        };
+        let refusal = match trying.await {
             Ok(()) => {
                 tracing::info!("version {number} is prepared");
                 return Ok(None);
@@ -82,6 +92,10 @@ impl Applier {
     pub(super) fn forget_prepared(&self, wanted: &Wanted) {
         self.prepared()
             .take_if(|it| it.body_sha256 == wanted.body_sha256);
+    }
+
+    pub(super) fn prepared_document(&self) -> Option<Arc<Vec<u8>>> {
+        self.prepared().as_ref().map(|it| it.document.clone())
     }
 
     fn prepared(&self) -> MutexGuard<'_, Option<Prepared>> {

@@ -8,11 +8,13 @@ mod file;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use krakend_bundle::template::{RenderError, Template};
 use krakend_proto::node::question::Question as Asked;
 use krakend_proto::node::{Answer, Drain, FileState, LogLine, Question};
 use tokio::sync::{Semaphore, watch};
 
 use crate::applier::Applier;
+use crate::bundles::Ready;
 use crate::disk;
 use crate::runtime::Runtime;
 use crate::store::{Store, StoreError};
@@ -149,6 +151,11 @@ impl Desk {
                 Ok(document) => answer.document = document.into(),
                 Err(problem) => answer.problem = problem,
             },
+            Some(Asked::Render(asked)) => match self.render(&asked.template).await {
+                Ok(text) => answer.document = text.into(),
+                Err(RenderError::Refused(why)) => answer.refusal = why,
+                Err(RenderError::NotRun(why)) => answer.problem = why,
+            },
             // The session answers these: it has the manager to download from.
             Some(Asked::CheckDocument(_) | Asked::Prepare(_)) | None => {
                 answer.problem = format!(
@@ -157,11 +164,23 @@ impl Desk {
                 );
             }
         }
+        answer.problem = krakend_log::hidden(&answer.problem).into_owned();
         answer
     }
-}
 
-impl Desk {
+    async fn render(&self, template: &[u8]) -> Result<String, RenderError> {
+        let program = self.runtime.krakend_program();
+        let program = program.ok_or_else(|| RenderError::NotRun("it runs no KrakenD".into()))?;
+        let template = serde_json::from_slice::<Template>(template);
+        let template = template.map_err(|error| RenderError::NotRun(error.to_string()))?;
+        match template.render(&program).await? {
+            text if text.len() > MAX_DOCUMENT => Err(RenderError::Refused(format!(
+                "the result has over {MAX_DOCUMENT} bytes: install KrakenD where you publish"
+            ))),
+            text => Ok(text),
+        }
+    }
+
     /// What this node has and its fleet has not.
     fn unpublished(&self) -> Result<Vec<u8>, String> {
         let state = file::Looked::default().look(self.runtime.as_ref(), &self.applier, &self.store);
@@ -171,8 +190,15 @@ impl Desk {
                 let found = std::fs::read(&state.file)
                     .map_err(|error| format!("{}: {error}", state.reason))?;
                 let served = self.applier.served_document();
-                let source = served.as_deref().or(local.as_ref());
-                self.runtime.source_of(found, source.map(Vec::as_slice))?
+                let source = served.as_ref().map(Ready::document).or(local.as_deref());
+                let found = self.runtime.source_of(found, source)?;
+                match served {
+                    // The embedded engine's file is the version, with its references.
+                    Some(Ready::Bundle(resolved)) if self.runtime.krakend_program().is_some() => {
+                        resolved.put_back(&found)?
+                    }
+                    _ => found,
+                }
             }
             (Some(good), false) => {
                 return Err(format!(

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use krakend_bundle::Spec;
 use krakend_gateway::StatisticsSnapshot;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -147,6 +148,20 @@ pub trait Runtime: Send + Sync {
     /// # Errors
     /// [`ApplyError::Refused`] or `NotHealthy` when it would not serve; any other may pass.
     async fn rehearse(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError>;
+
+    /// Sends the requests of `specs` to a gateway for `document` that serves nobody else.
+    ///
+    /// # Errors
+    /// [`ApplyError::Refused`] with the answers that are not as expected.
+    async fn try_specs(
+        &self,
+        engine: EngineKind,
+        document: &[u8],
+        specs: &[(String, Spec)],
+    ) -> Result<(), ApplyError>;
+
+    /// The `krakend` program, while that is the engine.
+    fn krakend_program(&self) -> Option<PathBuf>;
 
     /// Serves `document` from now on. Requests that run when it is called end
     /// under the configuration they began with; none is lost.

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use krakend_gateway::{Engine, ServiceConfig, Statistics, Strictness, parse};
+use krakend_bundle::Spec;
+use krakend_gateway::{Engine, Server, ServiceConfig, Statistics, Strictness, parse};
 use sha2::{Digest, Sha256};
 
 use super::krakend::EngineRevoker;
-use super::{Applied, ApplyError, Refusal};
+use super::{Applied, ApplyError, Refusal, specs};
 use crate::disk::aside;
 
 /// What the engine has while KrakenD serves: no routes and no ports.
@@ -56,11 +57,26 @@ impl Embedded {
 
     /// Builds routes and layers in an engine that serves nobody.
     pub(super) fn rehearse(document: &[u8]) -> Result<(), ApplyError> {
+        Self::trial(document).map(drop)
+    }
+
+    fn trial(document: &[u8]) -> Result<Engine, ApplyError> {
         aside(|| {
-            let config = Self::read(document)?.config;
             let trial = Engine::beside(Statistics::new());
-            trial.apply(config).map_err(refusal)
+            trial.apply(Self::read(document)?.config).map_err(refusal)?;
+            Ok(trial)
         })
+    }
+
+    pub(super) async fn try_specs(
+        document: &[u8],
+        specs: &[(String, Spec)],
+    ) -> Result<(), ApplyError> {
+        let trial = Self::trial(document)?;
+        let listener = std::net::TcpListener::bind(("127.0.0.1", 0));
+        let server = listener.and_then(|it| Server::from_listener(it, trial));
+        let server = server.map_err(ApplyError::io("opening a port for the specs"))?;
+        Ok(specs::hold(specs, server.local_addr()).await?)
     }
 
     /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use krakend_bundle::Spec;
 use krakend_gateway::{Handler as _, StatisticsSnapshot};
 use tokio::sync::{Mutex, OnceCell, mpsc};
 
@@ -140,6 +141,23 @@ impl Runtime for Host {
         let served = self.served.lock().await;
         let _public = self.port.try_address(document)?;
         Ok(needs::ports(document, &served.listeners).await?)
+    }
+
+    async fn try_specs(
+        &self,
+        engine: EngineKind,
+        document: &[u8],
+        specs: &[(String, Spec)],
+    ) -> Result<(), ApplyError> {
+        match self.reach(engine).await? {
+            _ if specs.is_empty() => Ok(()),
+            Some(krakend) => krakend.try_specs(document, specs).await,
+            None => Embedded::try_specs(document, specs).await,
+        }
+    }
+
+    fn krakend_program(&self) -> Option<PathBuf> {
+        self.krakend().map(|it| it.program().into())
     }
 
     async fn apply(&self, document: &[u8]) -> Result<Applied, ApplyError> {

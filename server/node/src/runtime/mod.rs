@@ -14,6 +14,7 @@ mod needs;
 mod options;
 pub(crate) mod process;
 mod public;
+mod specs;
 mod switch;
 
 use std::sync::Arc;

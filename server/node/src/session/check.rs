@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use krakend_log::hidden;
 use krakend_proto::digest_from;
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use krakend_proto::node::{Answer, CheckDocument, Prepare};
@@ -46,8 +47,8 @@ fn told(id: u64, outcome: Result<Option<String>, String>) -> Answer {
         ..Answer::default()
     };
     match outcome {
-        Ok(refusal) => answer.refusal = refusal.unwrap_or_default(),
-        Err(problem) => answer.problem = problem,
+        Ok(refusal) => answer.refusal = hidden(&refusal.unwrap_or_default()).into_owned(),
+        Err(problem) => answer.problem = hidden(&problem).into_owned(),
     }
     answer
 }

@@ -7,7 +7,7 @@ use krakend_settings::{
 };
 use zeroize::Zeroizing;
 
-use super::{GatewayChoice, Partial, Settings, labels};
+use super::{GatewayChoice, Partial, Settings, labels, variables};
 use crate::log::LogFormat;
 
 const SOURCES: Sources = Sources {
@@ -33,10 +33,15 @@ impl Settings {
         let mut found = Found::default();
         let (tokens, environment): (Vec<_>, Vec<_>) =
             environment.into_iter().partition(|it| it.0 == JOIN_TOKEN);
+        let credentials = environment
+            .iter()
+            .find(|it| it.0 == "CREDENTIALS_DIRECTORY");
+        let credentials = credentials.map(|it| PathBuf::from(&it.1));
         let from_file = SOURCES.read_file(file, &mut found);
         let from_environment = SOURCES.read_environment(environment, &mut found);
         let given = flags.or(from_environment).or(from_file);
         let mut settings = given.resolve(&mut found);
+        settings.secrets_dir = settings.secrets_dir.take().or(credentials);
         let mut tokens = tokens.into_iter().map(|it| Zeroizing::new(it.1));
         let token = tokens.next().map(|it| one_word(&it));
         settings.join_token = token.filter(|it| !it.is_empty());
@@ -53,6 +58,15 @@ impl Partial {
             join_token_file: self.join_token_file.or(other.join_token_file),
             name: self.name.or(other.name),
             labels: self.labels.or(other.labels),
+            // Each name by itself: the later one wins.
+            variables: Some(
+                [other.variables, self.variables]
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .collect(),
+            ),
+            secrets_dir: self.secrets_dir.or(other.secrets_dir),
             gossip_listen: self.gossip_listen.or(other.gossip_listen),
             gossip_advertise: self.gossip_advertise.or(other.gossip_advertise),
             gateway: self.gateway.or(other.gateway),
@@ -102,6 +116,8 @@ impl Partial {
                 .filter(|it| !it.trim().is_empty())
                 .unwrap_or_else(host),
             labels: labels::read(&self.labels.unwrap_or_default(), found),
+            variables: variables::read(&self.variables.unwrap_or_default(), found),
+            secrets_dir: self.secrets_dir.filter(|it| !it.as_os_str().is_empty()),
             gossip_listen: (self.gossip_listen)
                 .unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, GOSSIP_PORT))),
             gossip_advertise,

@@ -4,6 +4,7 @@ mod labels;
 mod load;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -66,6 +67,13 @@ pub struct Partial {
     #[arg(long, value_name = "KEY=VALUE")]
     #[serde(deserialize_with = "labels::written")]
     pub labels: Option<Vec<String>>,
+    /// Value for ${NAME} in versions that were published with variables; can be repeated [default: none]
+    #[arg(long, value_name = "NAME=VALUE")]
+    #[serde(deserialize_with = "variables::written")]
+    pub variables: Option<Vec<String>>,
+    /// Directory with one file for each ${secret:NAME} [default: systemd's credentials directory]
+    #[arg(long, value_name = "DIR")]
+    pub secrets_dir: Option<PathBuf>,
     /// Address of gossip over UDP [default: 0.0.0.0:7000]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
@@ -124,6 +132,8 @@ pub struct Settings {
     pub join_token: Option<Zeroizing<String>>,
     pub name: String,
     pub labels: BTreeMap<String, String>,
+    pub variables: BTreeMap<String, String>,
+    pub secrets_dir: Option<PathBuf>,
     pub gossip_listen: SocketAddr,
     pub gossip_advertise: Option<String>,
     pub gateway: GatewayChoice,

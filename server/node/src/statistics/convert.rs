@@ -8,7 +8,7 @@ pub fn fill(sample: &mut Sample, counted: StatisticsSnapshot) {
     sample.connections = counted.open_connections;
     sample.endpoints = (counted.endpoints.into_iter())
         .map(|endpoint| EndpointSample {
-            endpoint: endpoint.endpoint,
+            endpoint: told(&endpoint.endpoint),
             method: endpoint.method,
             status: status(endpoint.status, endpoint.bytes_sent),
             latency: endpoint.latency.into(),
@@ -16,14 +16,19 @@ pub fn fill(sample: &mut Sample, counted: StatisticsSnapshot) {
         .collect();
     sample.backends = (counted.backends.into_iter())
         .map(|backend| BackendSample {
-            host: backend.host,
-            url_pattern: backend.url_pattern,
+            host: told(&backend.host),
+            url_pattern: told(&backend.url_pattern),
             calls: backend.calls,
             errors: backend.errors,
             timeouts: backend.timeouts,
             latency: backend.latency.into(),
         })
         .collect();
+}
+
+/// A name may have a secret of this node in it.
+fn told(name: &str) -> String {
+    krakend_log::hidden(name).into_owned()
 }
 
 fn status(by_code: BTreeMap<u16, u64>, bytes_sent: u64) -> Vec<(u16, u64)> {

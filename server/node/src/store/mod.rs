@@ -25,10 +25,11 @@ pub use machine::Machine;
 pub use orders::{DrainWord, LastGood, Seen};
 
 /// What the node program keeps in its data directory.
-const OURS: [&str; 18] = [
+const OURS: [&str; 19] = [
     "control.sock",
     "drain.json*",
     "enrolment-nonce*",
+    "files",
     "gateway",
     "gossip-keys.json*",
     "last_good.json*",

@@ -35,7 +35,7 @@ impl Node {
     async fn on(running: Running) -> Self {
         let store = Store::open(&running.directory.path().join("data"));
         let store = Arc::new(store.expect("opened"));
-        let applier = Applier::new(store.clone(), running.runtime.clone());
+        let applier = Applier::new(store.clone(), running.runtime.clone(), Default::default());
         let applier = Arc::new(applier.expect("read"));
         tokio::spawn({
             let applier = applier.clone();

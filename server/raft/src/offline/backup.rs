@@ -191,6 +191,7 @@ fn kind(key: &RecordKey) -> &'static str {
         | RecordKey::Freeze(_)
         | RecordKey::Orders(_)
         | RecordKey::Rollout(..) => "rollouts",
+        RecordKey::File(..) | RecordKey::Bundle(..) => "files of bundles",
         RecordKey::Idempotency(_) | RecordKey::IdempotencyAge(..) => "idempotency keys",
     }
 }

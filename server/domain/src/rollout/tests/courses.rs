@@ -359,3 +359,39 @@ fn the_version_to_go_back_to_is_never_pruned_and_old_rollouts_are_forgotten() {
     );
     world.fail_over();
 }
+
+#[test]
+fn content_that_failed_on_an_endpoint_that_it_removes_gets_one_more_try_when_that_is_confirmed() {
+    let mut world = World::new(3, Some(canary_of_one()));
+    let confirmed = How {
+        removals_confirmed: true,
+        ..How::default()
+    };
+    for how in [How::default(), confirmed] {
+        world.publish(2, how.clone()).expect("published");
+        world.run(40, |version| match version {
+            1 => Traffic::good(),
+            _ => Traffic::of(&[("/users", 404, 100)]),
+        });
+        let again = world.publish(2, how);
+        assert!(
+            matches!(again, Err(Rejected::FailedContent { .. })),
+            "{again:?}"
+        );
+    }
+}
+
+#[test]
+fn a_canary_by_a_label_that_no_node_has_is_refused() {
+    let mut world = World::new(3, None);
+    let each = |label: &str| How {
+        policy: Policy {
+            canary: Some(Canary::Each(label.into())),
+            ..Policy::default()
+        },
+        ..How::default()
+    };
+    let refused = world.publish(2, each("zoen")).expect_err("refused");
+    assert!(refused.to_string().contains("has the label `zoen`"));
+    world.publish(2, each("zone")).expect("published");
+}

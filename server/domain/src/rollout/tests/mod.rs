@@ -222,6 +222,7 @@ impl World {
             publication,
             upload,
             how,
+            files: None,
         })
     }
 

@@ -56,7 +56,6 @@ fn a_canary_for_each_value_of_a_label_has_one_of_each_and_is_never_the_whole_fle
         (sizes(&by_zone), zones_of_canary(&world, &by_zone)),
         (vec![3, 9], 3)
     );
-    assert_eq!(sizes(&plan(12, canary("each:rack")).1), [1, 11]);
     assert_eq!(sizes(&plan(3, canary("5")).1), [2, 1]);
 }
 

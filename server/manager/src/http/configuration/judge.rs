@@ -1,12 +1,14 @@
 //! What a document is judged by, before it is published.
 
 use axum::{body::Bytes, http::HeaderMap};
+use krakend_bundle::{Manifest, has_reference};
 use krakend_domain::{ClusterState, Digest, FleetName, GatewayKind, NodeState};
 use krakend_gateway::{Finding, Report, Severity, Strictness};
+use serde_json::Value;
 
 use super::{LARGE_BYTES, existing};
 use crate::http::{
-    Api, deadline::deadline, document::canonical_digest, findings, problem::Failure,
+    Api, bundles, deadline::deadline, document::canonical_digest, findings, problem::Failure,
     read::linearizable, threads::blocking,
 };
 
@@ -37,7 +39,7 @@ impl Rules {
         }
     }
 
-    fn examine(self, body: &[u8]) -> (Report, Option<serde_json::Value>) {
+    fn examine(self, body: &[u8]) -> (Report, Option<Value>) {
         match self {
             Self::Krakend => krakend_gateway::examine_before_krakend(body, Strictness::Lenient),
             Self::Embedded => krakend_gateway::examine(body, Strictness::Strict),
@@ -54,6 +56,25 @@ impl Rules {
             }
         }
     }
+}
+
+/// A bundle is whole only on the nodes, which check it when they prepare it. Here nothing is said of values that they fill in.
+fn examine_bundle(rules: Rules, body: &[u8], manifest: &Manifest) -> (Report, Option<Value>) {
+    let strictness = match rules {
+        Rules::Embedded => Strictness::Strict,
+        Rules::Krakend | Rules::Either => Strictness::Lenient,
+    };
+    let (mut report, value) = krakend_gateway::examine_before_krakend(body, strictness);
+    if let Some(root) = value.as_ref().filter(|_| manifest.variables.is_some()) {
+        let is_open = |value: &Value| value.as_str().is_some_and(has_reference);
+        let stands = |finding: &Finding| match root.pointer(&finding.pointer) {
+            Some(Value::Array(items)) => !items.iter().any(is_open),
+            value => !value.is_some_and(is_open),
+        };
+        report.findings.retain(stands);
+        report.summary.retain(|kind| stands(&kind.first));
+    }
+    (report, value)
 }
 
 /// What KrakenD takes and the embedded gateway would refuse, as warnings. `known` is what KrakenD's users hear as well.
@@ -76,8 +97,13 @@ async fn checked(
     rules: Rules,
     body: &[u8],
 ) -> Result<(Report, Digest), Failure> {
+    let manifest = bundles::manifest(body)?;
+    let is_plain = manifest.is_none();
     let check = move |body: &[u8]| {
-        let (report, value) = rules.examine(body);
+        let (report, value) = match &manifest {
+            Some(manifest) => examine_bundle(rules, body, manifest),
+            None => rules.examine(body),
+        };
         (report, value.map(|value| canonical_digest(&value)))
     };
     let (mut report, digest) = match body.len() {
@@ -87,7 +113,7 @@ async fn checked(
         }
         _ => check(body),
     };
-    if digest.is_some() && rules == Rules::Krakend {
+    if digest.is_some() && is_plain && rules == Rules::Krakend {
         report = findings::with_word(api, fleet, body, report).await?;
     }
     match digest {

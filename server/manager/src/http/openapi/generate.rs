@@ -5,9 +5,9 @@ use utoipa::OpenApi;
 
 use super::{
     super::{
-        audit, clock, configuration, cookie, difference, discovery, events, feature_level, fleets,
-        group, join_tokens, keyring, licensing, managers, measurements, metrics, nodes, openapi,
-        operations, restart, rollout, secret, snapshot, staged, statistics, tokens,
+        audit, bundles, clock, configuration, cookie, difference, discovery, events, feature_level,
+        fleets, group, join_tokens, keyring, licensing, managers, measurements, metrics, nodes,
+        openapi, operations, restart, rollout, secret, snapshot, staged, statistics, tokens,
     },
     rules, schemas,
 };
@@ -20,6 +20,9 @@ use super::{
         audit::export,
         audit::list,
         audit::verify,
+        bundles::export,
+        bundles::render,
+        bundles::store,
         clock::confirm,
         clock::reset,
         clock::show,

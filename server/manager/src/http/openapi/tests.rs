@@ -63,7 +63,7 @@ async fn every_route_is_described_with_each_of_its_methods() {
 }
 
 /// These change nothing in the group: a browser's login, questions with a body, and what is so already in a new group.
-const NO_WRITES: [&str; 9] = [
+const NO_WRITES: [&str; 11] = [
     "delete_license",
     "delete_session",
     "diff_document",
@@ -73,6 +73,8 @@ const NO_WRITES: [&str; 9] = [
     "post_license_verify",
     "post_managers_manager_promote",
     "post_session",
+    "remove_policy",
+    "unfreeze_fleet",
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -56,7 +56,10 @@ fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Al
         (Phase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
             "rollout-halted",
             format!("failed, and the fleet serves v{}", rollout.from),
-            "Clients are not affected any more; publish a fix, or use `rollout retry`".into(),
+            format!(
+                "Clients are not affected any more; publish a fix, or use `{}`",
+                rollout.command("retry")
+            ),
         ),
         _ => return None,
     };

@@ -71,7 +71,7 @@ impl HowQuery {
             urgent: reason.map(Into::into),
             removals_confirmed: self.confirm_removals.unwrap_or(false),
             attended: caller.origin.web || self.attended.unwrap_or(false),
-            back_to: None,
+            ..How::default()
         })
     }
 }

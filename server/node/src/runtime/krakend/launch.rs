@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use krakend_bundle::Spec;
 use krakend_gateway::{RouteTable, Strictness};
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
@@ -18,8 +19,8 @@ use super::gateway::GatewayProcess;
 use super::live::{Live, LiveParts};
 use super::log::LastLines;
 use super::plugins;
-use crate::runtime::ApplyError;
 use crate::runtime::process::listens;
+use crate::runtime::{ApplyError, specs};
 
 /// Between asking for a spare port and KrakenD's taking it, another program may.
 const PORT_ATTEMPTS: usize = 5;
@@ -77,6 +78,20 @@ impl Launcher {
             &document,
             &live.process.last_lines.to_vec(),
         )?)
+    }
+
+    /// Starts a KrakenD that answers these requests alone.
+    pub(crate) async fn try_specs(
+        &self,
+        document: &Document,
+        specs: &[(String, Spec)],
+    ) -> Result<(), ApplyError> {
+        let live = self
+            .run(None, &document.for_trial(), LastLines::of_trial)
+            .await?;
+        let held = specs::hold(specs, ([127, 0, 0, 1], live.port).into()).await;
+        live.process.kill().await;
+        Ok(held?)
     }
 
     async fn run(

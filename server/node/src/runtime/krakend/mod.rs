@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use krakend_bundle::Spec;
 use krakend_gateway::{Engine, Statistics, Strictness, parse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -120,6 +121,17 @@ impl Krakend {
     pub(crate) async fn rehearse(&self, document: &[u8]) -> Result<(), ApplyError> {
         let parsed = self.supervisor.check(document).await?;
         self.supervisor.launcher.try_out(&parsed).await
+    }
+
+    pub(crate) async fn try_specs(
+        &self,
+        document: &[u8],
+        specs: &[(String, Spec)],
+    ) -> Result<(), ApplyError> {
+        self.supervisor
+            .launcher
+            .try_specs(&Document::parse(document)?, specs)
+            .await
     }
 
     /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.

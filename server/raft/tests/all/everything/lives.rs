@@ -113,6 +113,7 @@ pub fn of_level_11() -> Vec<Step> {
         message: Some("no seat for 1 node".into()),
     };
     let edge = || "edge".parse().expect("a name");
+    let bundled = || "bundled".parse().expect("a name");
     let by = || "admin".to_owned();
     let commands = [
         declare,
@@ -142,6 +143,30 @@ pub fn of_level_11() -> Vec<Step> {
         Command::SetLabels {
             node_id: krakend_domain::NodeId(super::NODES[0]),
             labels: [("zone".into(), "ams".into())].into(),
+        },
+        Command::CreateFleet {
+            name: bundled(),
+            by: by(),
+        },
+        Command::StoreFile {
+            fleet: bundled(),
+            sha256: Digest([8; 32]),
+            body: "packed".into(),
+            upload: None,
+        },
+        Command::PublishWith {
+            publication: krakend_domain::Publication {
+                fleet: bundled(),
+                parent: None,
+                digest: Digest([9; 32]),
+                body: "packed".into(),
+                size_bytes: 2,
+                author: by(),
+                message: String::new(),
+            },
+            upload: None,
+            how: Box::default(),
+            files: Some(vec![Digest([8; 32])]),
         },
     ];
     commands.into_iter().map(always).collect()

@@ -72,6 +72,8 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::Orders(_) => "orders",
         RecordKey::Rollout(..) => "rollout",
         RecordKey::Labels(_) => "labels",
+        RecordKey::File(..) => "file",
+        RecordKey::Bundle(..) => "bundle",
     }
 }
 
@@ -117,7 +119,9 @@ pub fn kinds_of(level: u32) -> Vec<&'static str> {
     ];
     if level >= 11 {
         kinds.extend(["fleet's gateway", "troubles"]);
-        kinds.extend(["policy", "freeze", "orders", "rollout", "labels"]);
+        kinds.extend([
+            "policy", "freeze", "orders", "rollout", "labels", "file", "bundle",
+        ]);
     }
     kinds
 }

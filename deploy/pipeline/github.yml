@@ -1,0 +1,27 @@
+# For .github/workflows. The runner must reach the managers and have krakend-cluster-manager; copy gateway.sh into the repository.
+name: gateway
+on:
+  pull_request:
+    paths: [gateway/**]
+  push:
+    branches: [main]
+    paths: [gateway/**]
+
+# One publication at a time, and none is cut off.
+concurrency:
+  group: gateway-${{ github.ref }}
+
+env:
+  KRAKEND_CM_SERVER: ${{ vars.KRAKEND_CM_SERVER }}
+  KRAKEND_CM_TOKEN: ${{ secrets.KRAKEND_CM_TOKEN }}
+
+jobs:
+  gateway:
+    runs-on: self-hosted
+    steps:
+      - uses: actions/checkout@v4
+      - if: github.event_name == 'pull_request'
+        shell: bash
+        run: ./gateway.sh check gateway | sed 's/^/    /' | tee -a "$GITHUB_STEP_SUMMARY"
+      - if: github.event_name == 'push'
+        run: ./gateway.sh publish gateway

@@ -1,0 +1,155 @@
+//! What belongs to a document.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+/// The document's member that holds it.
+pub const KEY: &str = "@bundle";
+/// Of all files together.
+pub const MAX_BYTES: u64 = 16 << 20;
+const MAX_FILES: usize = 4_096;
+
+/// A file's content, by name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FileRef {
+    /// Lower-case hexadecimal.
+    pub sha256: String,
+    pub bytes: u64,
+}
+
+impl FileRef {
+    pub fn of(content: &[u8]) -> Self {
+        let digest = Sha256::digest(content);
+        Self {
+            sha256: digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+            bytes: content.len() as u64,
+        }
+    }
+}
+
+/// See the crate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Manifest {
+    /// What the document names, by the path that it uses.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, FileRef>,
+    /// Requests with the answers that they must get.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub specs: BTreeMap<String, FileRef>,
+    /// The template that it was rendered from, with settings and partials. Nodes do not need them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sources: BTreeMap<String, FileRef>,
+    /// Present when references are filled in; the values hold on nodes that have none of their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variables: Option<BTreeMap<String, String>>,
+}
+
+impl Manifest {
+    /// `None` for a plain document, and for what is no JSON object: that is for the gateway's check to say.
+    ///
+    /// # Errors
+    /// What is wrong with the member.
+    pub fn of(document: &[u8]) -> Result<Option<Self>, String> {
+        #[derive(Deserialize)]
+        struct Root {
+            #[serde(rename = "@bundle")]
+            manifest: Option<Value>,
+        }
+        let text = std::str::from_utf8(document).ok();
+        let root = text
+            .filter(|it| it.contains(KEY))
+            .map(serde_json::from_str::<Root>);
+        let member = root.and_then(|root| root.ok()?.manifest);
+        member.as_ref().map(Self::read).transpose()
+    }
+
+    /// # Errors
+    /// What is wrong with the member.
+    pub fn read(member: &Value) -> Result<Self, String> {
+        let wrong =
+            |why: String| format!("`{KEY}` is not as `config publish DIR` writes it: {why}");
+        let manifest = Self::deserialize(member).map_err(|error| wrong(error.to_string()))?;
+        let is_digest = |it: &str| {
+            it.len() == 64 && it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
+        };
+        if let Some((name, _)) = manifest.all().find(|(_, it)| !is_digest(&it.sha256)) {
+            return Err(wrong(format!("{name:?} has no SHA-256")));
+        }
+        manifest.check_size()?;
+        Ok(manifest)
+    }
+
+    /// # Errors
+    /// It has too many files, or too many bytes.
+    pub fn check_size(&self) -> Result<(), String> {
+        let bytes = self
+            .all()
+            .fold(0, |sum: u64, (_, it)| sum.saturating_add(it.bytes));
+        match self.all().count() {
+            files if files > MAX_FILES || bytes > MAX_BYTES => Err(format!(
+                "the bundle has {files} files with {bytes} bytes; the limits are {MAX_FILES} and {MAX_BYTES}: keep large files on the nodes"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// What a node fetches.
+    pub fn needed(&self) -> impl Iterator<Item = (&String, &FileRef)> {
+        self.files.iter().chain(&self.specs)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (&String, &FileRef)> {
+        self.needed().chain(&self.sources)
+    }
+
+    /// The document with this manifest at the end of its last line, so that findings name the lines and columns that its author sees.
+    pub fn attach(&self, document: &str) -> String {
+        let body = document.trim_end().strip_suffix('}');
+        let Some(body) = body.filter(|_| *self != Self::default()) else {
+            return document.into();
+        };
+        let comma = if body.trim_end().ends_with('{') {
+            ""
+        } else {
+            ","
+        };
+        // Maps of texts always serialise.
+        let manifest = serde_json::to_string(self).unwrap_or_default();
+        format!("{body}{comma}\"{KEY}\": {manifest}}}\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_is_found_again_and_moves_nothing_in_its_document() {
+        let manifest = Manifest {
+            files: [("a.lua".into(), FileRef::of(b""))].into(),
+            ..Manifest::default()
+        };
+        for document in ["{\r\n  \"version\": 3\r\n}\r\n", "{ }"] {
+            let whole = manifest.attach(document);
+            assert!(whole.starts_with(document.trim_end().trim_end_matches('}')));
+            assert_eq!(Manifest::of(whole.as_bytes()), Ok(Some(manifest.clone())));
+        }
+        assert_eq!(Manifest::default().attach("{}"), "{}");
+        assert_eq!(Manifest::of(br#"{"name": "@bundle"}"#), Ok(None));
+    }
+
+    #[test]
+    fn a_digest_that_could_be_a_path_and_a_bundle_beyond_the_limit_are_refused() {
+        let with = |sha256: &str, bytes: u64| {
+            Manifest::read(&serde_json::json!({"files": {"a": {"sha256": sha256, "bytes": bytes}}}))
+        };
+        assert!(with(&"0".repeat(64), MAX_BYTES).is_ok());
+        assert!(with(&"0".repeat(64), u64::MAX).is_err());
+        assert!(with(&format!("../{}", "0".repeat(61)), 1).is_err());
+    }
+}

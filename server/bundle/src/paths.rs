@@ -1,0 +1,142 @@
+//! Where a configuration names files. Go plugins are not among them: they belong to the machine's KrakenD.
+
+use serde_json::Value;
+
+/// A part of a section's name, under its short and its old one; and the keys in it, at any depth, that name files.
+const FILES: [(&str, &[&str]); 7] = [
+    ("tls", TLS),
+    ("backend/http/client", TLS),
+    ("auth/validator", KEYS),
+    ("auth/signer", KEYS),
+    ("krakend-jose/", KEYS),
+    ("lua", &["sources"]),
+    ("graphql", &["query_path"]),
+];
+const TLS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
+const KEYS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
+/// Where KrakenD's images have the directory with the configuration.
+const MOUNTED_AT: &str = "/etc/krakend/";
+
+/// Gets a path, which it may change, and the key that names it.
+type Visit<'v> = &'v mut dyn FnMut(&mut String, &str);
+
+/// Visits every path. The checksums of Lua scripts are listed by path, and follow a change.
+pub fn for_each_file(level: &mut Value, visit: Visit<'_>) {
+    match level {
+        Value::Array(levels) => levels.iter_mut().for_each(|it| for_each_file(it, visit)),
+        Value::Object(members) => {
+            // KrakenD reads these names in any case.
+            for (key, member) in members {
+                match key.to_ascii_lowercase().as_str() {
+                    "endpoints" | "async_agent" | "backend" => for_each_file(member, visit),
+                    name @ ("tls" | "client_tls") => in_section(name, member, visit),
+                    "extra_config" => {
+                        let sections = member.as_object_mut().into_iter().flatten();
+                        sections.for_each(|(name, it)| in_section(name, it, visit));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn in_section(name: &str, section: &mut Value, visit: Visit<'_>) {
+    let keys = FILES.iter().find(|(part, _)| name.contains(part));
+    let Some((_, keys)) = keys.filter(|_| section["disabled"] != true) else {
+        return;
+    };
+    let mut moved = Vec::new();
+    below(section, "", keys, &mut |path, key| {
+        let before = path.clone();
+        visit(path, key);
+        moved.push((before, path.clone()));
+    });
+    if let Some(sums) = section.get_mut("md5").and_then(Value::as_object_mut) {
+        for (before, path) in moved {
+            if let Some(sum) = sums.shift_remove(&before) {
+                sums.insert(path, sum);
+            }
+        }
+    }
+}
+
+fn below(value: &mut Value, key: &str, keys: &[&str], visit: Visit<'_>) {
+    match value {
+        // What a template makes of a name is known to KrakenD alone.
+        Value::String(path) if keys.contains(&key) && !path.is_empty() && !path.contains("{{") => {
+            visit(path, key);
+        }
+        Value::Array(items) => items.iter_mut().for_each(|it| below(it, key, keys, visit)),
+        Value::Object(members) => {
+            for (key, member) in members {
+                below(member, key, keys, visit);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The path within a bundle's directory; `None` where it leads out of it.
+pub fn inside(path: &str) -> Option<String> {
+    let path = path.strip_prefix(MOUNTED_AT).unwrap_or(path);
+    let parts = path.split('/').filter(|it| !matches!(*it, "" | "."));
+    let parts: Vec<_> = parts.collect();
+    let stays = !path.starts_with('/') && !parts.is_empty() && !parts.contains(&"..");
+    (stays && !path.contains('\0')).then(|| parts.join("/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn files_are_found_at_every_level_and_only_where_a_gateway_reads_them() {
+        let lua = "github.com/devopsfaith/krakend-lua/router";
+        let mut root = json!({
+            "client_tls": {"ca_certs": ["a.pem"], "client_certs": [{"certificate": "b.pem", "private_key": ""}]},
+            "extra_config": {lua: {"sources": ["c.lua", "{{ env \"X\" }}"], "md5": {"c.lua": "sum"}}},
+            "Endpoints": [{
+                "extra_config": {
+                    "auth/validator": {"jwk_local_path": "d.json"},
+                    "proxy": {"static": {"data": {"sources": ["no file"]}}},
+                },
+                "backend": [{"extra_config": {"backend/graphql": {"query_path": "e.graphql"}}}],
+            }],
+            "tls": {"keys": [{"public_key": "f.pem"}]},
+            "plugin": {"folder": "plugins"},
+        });
+        let mut found = Vec::new();
+        for_each_file(&mut root, &mut |path, _| {
+            found.push(path.clone());
+            path.insert_str(0, "/there/");
+        });
+        assert_eq!(
+            found,
+            ["a.pem", "b.pem", "c.lua", "d.json", "e.graphql", "f.pem"]
+        );
+        assert_eq!(
+            root["extra_config"][lua]["md5"],
+            json!({"/there/c.lua": "sum"})
+        );
+    }
+
+    #[test]
+    fn a_path_is_inside_when_it_is_relative_or_where_images_mount_the_directory() {
+        for path in ["lua/a.lua", "./lua//a.lua", "/etc/krakend/lua/a.lua"] {
+            assert_eq!(inside(path).as_deref(), Some("lua/a.lua"));
+        }
+        for path in [
+            "/etc/ssl/a.pem",
+            "../a.lua",
+            "lua/../../a",
+            "/etc/krakend//etc/passwd",
+            ".",
+        ] {
+            assert_eq!(inside(path), None, "{path}");
+        }
+    }
+}

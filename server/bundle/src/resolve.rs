@@ -1,0 +1,336 @@
+//! From a version's document to the one that a gateway gets, and back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use crate::references::{Part, parts};
+use crate::{FileRef, KEY, Kind, Manifest, Reference, for_each_file};
+
+/// Names that one refusal lists.
+const MAX_TOLD: usize = 20;
+
+/// A value that a node has.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Given {
+    pub value: String,
+    pub is_secret: bool,
+}
+
+/// What a node puts into a document.
+pub trait Machine {
+    /// # Errors
+    /// It has the value, and cannot read it.
+    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String>;
+
+    /// Where the file is that the document calls `name`.
+    fn path(&self, name: &str, file: &FileRef) -> String;
+}
+
+/// A document as the gateway gets it. It has no `Debug`, because it holds secrets.
+#[derive(Default)]
+pub struct Resolved {
+    pub document: Vec<u8>,
+    /// Each with its reference.
+    pub secrets: BTreeMap<String, String>,
+    manifest: Manifest,
+    /// Every value that was changed: where it stands, what it became and what it was.
+    changed: Vec<(String, Value, String)>,
+    /// As the document named them, by where they are.
+    paths: BTreeMap<String, String>,
+}
+
+struct Filler<'f> {
+    machine: &'f dyn Machine,
+    defaults: &'f BTreeMap<String, String>,
+    secrets: BTreeMap<String, String>,
+    changed: Vec<(String, Value, String)>,
+    problems: BTreeSet<String>,
+}
+
+impl Filler<'_> {
+    fn value(&mut self, reference: &Reference<'_>) -> Option<String> {
+        let name = reference.name;
+        let problem = match self.machine.value(reference) {
+            Ok(Some(Given { value, is_secret })) => {
+                if is_secret {
+                    let reference = Reference {
+                        default: None,
+                        ..*reference
+                    };
+                    self.secrets.insert(value.clone(), reference.to_string());
+                }
+                return Some(value);
+            }
+            Ok(None) if reference.kind == Kind::Secret => format!(
+                "the secret {name} is missing: put it into a file of that name in `secrets_dir`, or into the node's environment"
+            ),
+            Ok(None) => match self
+                .defaults
+                .get(name)
+                .map(String::as_str)
+                .or(reference.default)
+            {
+                Some(default) => return Some(default.into()),
+                None => format!(
+                    "the variable {name} is not set: add it to `variables` in service.yml or to the node's environment, or publish with `--var {name}=VALUE`"
+                ),
+            },
+            Err(why) => format!("cannot read {name}: {why}"),
+        };
+        self.problems.insert(problem);
+        None
+    }
+
+    fn text(&mut self, text: &str) -> Value {
+        let parts = parts(text);
+        if let [Part::Reference(it)] = parts.as_slice()
+            && it.kind == Kind::Json
+        {
+            let read = self.value(it).map(|value| serde_json::from_str(&value));
+            return read.unwrap_or(Ok(Value::Null)).unwrap_or_else(|_| {
+                self.problems.insert(format!(
+                    "the variable {} must be JSON, such as 8080 or true",
+                    it.name
+                ));
+                Value::Null
+            });
+        }
+        let filled = parts.iter().map(|part| match part {
+            Part::Text(text) => (*text).to_owned(),
+            Part::Reference(reference) => self.value(reference).unwrap_or_default(),
+        });
+        filled.collect::<String>().into()
+    }
+
+    /// Values alone, and not those of comments and `$schema`.
+    fn fill(&mut self, value: &mut Value, pointer: &str) {
+        match value {
+            Value::String(text) if text.contains("${") => {
+                let written = std::mem::take(text);
+                *value = self.text(&written);
+                self.changed.push((pointer.into(), value.clone(), written));
+            }
+            Value::Array(items) => {
+                for (at, item) in items.iter_mut().enumerate() {
+                    self.fill(item, &format!("{pointer}/{at}"));
+                }
+            }
+            Value::Object(members) => {
+                for (key, member) in members.iter_mut().filter(|it| !is_aside(it.0)) {
+                    let token = key.replace('~', "~0").replace('/', "~1");
+                    self.fill(member, &format!("{pointer}/{token}"));
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn is_aside(key: &str) -> bool {
+    key == "$schema" || key.starts_with("@comment")
+}
+
+/// Fills references in and leads paths to the node's copies. Also for a spec, which has no paths.
+///
+/// # Errors
+/// Every value that is missing, by name.
+pub fn resolve(
+    document: &[u8],
+    manifest: &Manifest,
+    machine: &dyn Machine,
+) -> Result<Resolved, String> {
+    let mut root: Value = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+    if let Some(members) = root.as_object_mut() {
+        members.shift_remove(KEY);
+    }
+    let mut resolved = Resolved {
+        manifest: manifest.clone(),
+        ..Resolved::default()
+    };
+    if let Some(defaults) = &manifest.variables {
+        let mut filler = Filler {
+            machine,
+            defaults,
+            secrets: BTreeMap::new(),
+            changed: Vec::new(),
+            problems: BTreeSet::new(),
+        };
+        filler.fill(&mut root, "");
+        if !filler.problems.is_empty() {
+            let problems: Vec<_> = filler.problems.into_iter().take(MAX_TOLD).collect();
+            return Err(problems.join("\n"));
+        }
+        (resolved.secrets, resolved.changed) = (filler.secrets, filler.changed);
+    }
+    for_each_file(&mut root, &mut |path, _| {
+        if let Some(file) = manifest.files.get(path) {
+            let there = machine.path(path, file);
+            resolved
+                .paths
+                .insert(there.clone(), std::mem::replace(path, there));
+        }
+    });
+    resolved.document = serde_json::to_vec_pretty(&root).map_err(|error| error.to_string())?;
+    Ok(resolved)
+}
+
+impl Resolved {
+    /// The version's document that an edited copy of this one stands for. No secret is left in it, wherever it was copied to.
+    ///
+    /// # Errors
+    /// The copy is no JSON.
+    pub fn put_back(&self, edited: &[u8]) -> Result<Vec<u8>, String> {
+        let mut root: Value = serde_json::from_slice(edited).map_err(|error| error.to_string())?;
+        for_each_file(&mut root, &mut |path, _| {
+            if let Some(name) = self.paths.get(path) {
+                path.clone_from(name);
+            }
+        });
+        if self.manifest.variables.is_some() {
+            self.unfill(&mut root);
+        }
+        for (pointer, filled, written) in &self.changed {
+            if let Some(value) = root.pointer_mut(pointer).filter(|it| *it == filled) {
+                *value = written.as_str().into();
+            }
+        }
+        let text = serde_json::to_string_pretty(&root).map_err(|error| error.to_string())?;
+        Ok(self.manifest.attach(&text).into_bytes())
+    }
+
+    /// For texts that were moved or edited.
+    fn unfill(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => {
+                let mut known = self.changed.iter().filter(|it| it.1 == text.as_str());
+                // Short ones, such as `prod`, may well stand elsewhere by chance.
+                *text = match known.find(|it| text.len() > 8 || crate::has_secret(&it.2)) {
+                    Some((.., written)) => written.clone(),
+                    None => {
+                        let mut secrets: Vec<_> = self.secrets.iter().collect();
+                        secrets.sort_by_key(|(secret, _)| std::cmp::Reverse(secret.len()));
+                        let hide = |text: String, (secret, reference): (&String, &String)| {
+                            text.replace(secret, reference)
+                        };
+                        secrets.into_iter().fold(text.replace("${", "$${"), hide)
+                    }
+                };
+            }
+            Value::Array(items) => items.iter_mut().for_each(|it| self.unfill(it)),
+            Value::Object(members) => members.values_mut().for_each(|it| self.unfill(it)),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    struct Node;
+
+    impl Machine for Node {
+        fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
+            let value = match reference.name {
+                "HOST" => "orders.internal",
+                "RATE" => "50",
+                "api-key" => "hu\"nter2",
+                _ => return Ok(None),
+            };
+            let is_secret = reference.kind == Kind::Secret;
+            Ok(Some(Given {
+                value: value.into(),
+                is_secret,
+            }))
+        }
+
+        fn path(&self, name: &str, _: &FileRef) -> String {
+            format!("/files/{name}")
+        }
+    }
+
+    fn manifest() -> Manifest {
+        Manifest {
+            files: [("a.lua".into(), FileRef::of(b""))].into(),
+            variables: Some(
+                [
+                    ("STAGE".into(), "prod".into()),
+                    ("HOST".into(), "unused".into()),
+                ]
+                .into(),
+            ),
+            ..Manifest::default()
+        }
+    }
+
+    fn resolved(document: &Value, manifest: &Manifest) -> Result<(Resolved, Value), String> {
+        let resolved = resolve(
+            manifest.attach(&document.to_string()).as_bytes(),
+            manifest,
+            &Node,
+        )?;
+        let value = serde_json::from_slice(&resolved.document).expect("JSON");
+        Ok((resolved, value))
+    }
+
+    #[test]
+    fn values_are_filled_in_as_values_and_keys_keep_their_meaning() {
+        let document = json!({
+            "$schema": "${HOST}", "${HOST}": ["http://${HOST}:${PORT:-80}/${STAGE}", "${json:RATE}", "Key ${secret:api-key}"],
+            "text": "$${HOST} ${1} $5 ${", "extra_config": {"modifier/lua-endpoint": {"sources": ["a.lua", "own.lua"]}},
+        });
+        let expected = json!({
+            "$schema": "${HOST}", "${HOST}": ["http://orders.internal:80/prod", 50, "Key hu\"nter2"],
+            "text": "${HOST} ${1} $5 ${", "extra_config": {"modifier/lua-endpoint": {"sources": ["/files/a.lua", "own.lua"]}},
+        });
+        assert_eq!(
+            resolved(&document, &manifest()).expect("resolved").1,
+            expected
+        );
+        let without = Manifest {
+            variables: None,
+            ..manifest()
+        };
+        assert_eq!(
+            resolved(&document, &without).expect("resolved").1["${HOST}"],
+            document["${HOST}"]
+        );
+    }
+
+    #[test]
+    fn everything_that_is_missing_is_named_and_a_secret_has_no_default() {
+        let document = json!({"a": "${ONE}", "b": "${secret:STAGE:-x}", "c": "${json:HOST}"});
+        let refusal = resolved(&document, &manifest()).err().expect("refused");
+        for part in [
+            "the variable ONE is not set",
+            "the secret STAGE is missing",
+            "HOST must be JSON",
+        ] {
+            assert!(refusal.contains(part), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn an_edited_copy_gets_its_references_back_also_where_a_secret_was_copied_to() {
+        let mut document = json!({
+            "rate": "${json:RATE}", "stage": "${STAGE}", "key": "Key ${secret:api-key}", "hosts": ["http://${HOST}"],
+            "extra_config": {"modifier/lua-endpoint": {"sources": ["a.lua"]}},
+        });
+        let (resolved, mut edited) = resolved(&document, &manifest()).expect("resolved");
+        edited["copy"] = json!("?key=hu\"nter2&${x}");
+        edited["hosts"] = json!(["prod", "http://orders.internal"]);
+        let back = resolved
+            .put_back(edited.to_string().as_bytes())
+            .expect("JSON");
+        document["copy"] = json!("?key=${secret:api-key}&$${x}");
+        document["hosts"] = json!(["prod", "http://${HOST}"]);
+        document[KEY] = json!(manifest());
+        assert_eq!(
+            serde_json::from_slice::<Value>(&back).expect("JSON"),
+            document
+        );
+    }
+}

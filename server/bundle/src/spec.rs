@@ -1,0 +1,186 @@
+//! A request and the answer that it must get, in the form of KrakenD's integration tests.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+/// So much of a wrong body is told.
+const MAX_QUOTED: usize = 300;
+
+/// See the module.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Spec {
+    #[serde(rename = "in")]
+    pub request: Request,
+    #[serde(rename = "out")]
+    pub expected: Expected,
+    /// Further requests, which newer versions of KrakenD's runner know.
+    next: Option<Value>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct Request {
+    #[serde(default)]
+    pub method: String,
+    url: String,
+    #[serde(default)]
+    pub header: BTreeMap<String, String>,
+    #[serde(default)]
+    body: Value,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct Expected {
+    status_code: u16,
+    /// A text or a list of them; an empty text means that the header must be absent.
+    #[serde(default)]
+    header: BTreeMap<String, Value>,
+    #[serde(default)]
+    body: Value,
+    /// A JSON schema for the body, which is for the node to check.
+    pub schema: Option<Value>,
+}
+
+/// What the gateway said. Header names are in lower case.
+#[derive(Clone, Debug, Default)]
+pub struct Answered {
+    pub status: u16,
+    pub headers: Vec<(String, String)>,
+    pub body: Vec<u8>,
+}
+
+impl Spec {
+    /// # Errors
+    /// What is wrong with it.
+    pub fn read(text: &[u8]) -> Result<Self, String> {
+        let form = "a spec is {\"in\": {\"url\": …}, \"out\": {\"status_code\": …}}";
+        let spec: Self =
+            serde_json::from_slice(text).map_err(|error| format!("{error}; {form}"))?;
+        match spec.next {
+            Some(_) => {
+                Err("`next` is not supported: write each request as a spec of its own".into())
+            }
+            None => Ok(spec),
+        }
+    }
+
+    /// The request goes to the new gateway, whichever host its URL names: that is just its `Host`.
+    pub fn host_and_target(&self) -> (&str, String) {
+        let url = self.request.url.trim();
+        let rest = url.split_once("://").filter(|_| !url.starts_with('/'));
+        let rest = rest.map_or(url, |(_, rest)| rest);
+        let (host, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let slash = if target.starts_with('/') { "" } else { "/" };
+        (
+            if host.is_empty() { "localhost" } else { host },
+            format!("{slash}{target}"),
+        )
+    }
+
+    pub fn body(&self) -> Vec<u8> {
+        match &self.request.body {
+            Value::Null => Vec::new(),
+            Value::String(text) => text.clone().into_bytes(),
+            other => other.to_string().into_bytes(),
+        }
+    }
+
+    /// The first thing in which the answer is not as expected. `hide` takes secrets out of a body before it is cut short.
+    pub fn difference(&self, answer: &Answered, hide: &dyn Fn(&str) -> String) -> Option<String> {
+        let expected = &self.expected;
+        if answer.status != expected.status_code {
+            return Some(format!(
+                "status {}, expected {}",
+                answer.status, expected.status_code
+            ));
+        }
+        for (name, wanted) in &expected.header {
+            let found = answer
+                .headers
+                .iter()
+                .filter(|it| it.0.eq_ignore_ascii_case(name));
+            let found: Vec<_> = found.map(|it| it.1.as_str()).collect();
+            let all = wanted
+                .as_array()
+                .map_or(std::slice::from_ref(wanted), Vec::as_slice);
+            let wanted: Vec<_> = all
+                .iter()
+                .filter_map(Value::as_str)
+                .filter(|it| !it.is_empty())
+                .collect();
+            if found != wanted {
+                return Some(format!("header {name} is {found:?}, expected {wanted:?}"));
+            }
+        }
+        let body = String::from_utf8_lossy(&answer.body);
+        let is_same = match &expected.body {
+            Value::Null => true,
+            Value::String(text) => text.is_empty() || *text == body,
+            wanted => serde_json::from_str(&body).is_ok_and(|found| is_equal(&found, wanted)),
+        };
+        let quoted = || {
+            hide(&body)
+                .trim_end()
+                .chars()
+                .take(MAX_QUOTED)
+                .collect::<String>()
+        };
+        (!is_same).then(|| format!("another body than expected: {}", quoted()))
+    }
+}
+
+/// As in Go, where 1 and 1.0 are one number.
+fn is_equal(a: &Value, b: &Value) -> bool {
+    match (a, b) {
+        (Value::Number(a), Value::Number(b)) => a.as_f64() == b.as_f64(),
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_equal(a, b))
+        }
+        (Value::Object(a), Value::Object(b)) => {
+            a.len() == b.len()
+                && a.iter()
+                    .all(|(key, a)| b.get(key).is_some_and(|b| is_equal(a, b)))
+        }
+        _ => a == b,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn status_headers_and_body_are_held_against_what_is_expected() {
+        let answer = Answered {
+            status: 200,
+            headers: vec![("x-krakend-completed".into(), "true".into())],
+            body: br#"{"b": [1.0], "a": 2}"#.to_vec(),
+        };
+        let difference = |out: Value| {
+            let spec = json!({"@comment": "", "in": {"url": "http://localhost:8080?to=http://a"}, "out": out});
+            let spec = Spec::read(spec.to_string().as_bytes()).expect("a spec");
+            assert_eq!(
+                spec.host_and_target(),
+                ("localhost:8080", "/?to=http://a".into())
+            );
+            spec.difference(&answer, &str::to_owned)
+        };
+        let header = json!({"X-Krakend-Completed": ["true"], "Cache-Control": [""]});
+        assert_eq!(
+            difference(json!({"status_code": 200, "header": header, "body": {"a": 2, "b": [1]}})),
+            None
+        );
+        assert_eq!(
+            difference(json!({"status_code": 401})).as_deref(),
+            Some("status 200, expected 401")
+        );
+        assert!(
+            difference(json!({"status_code": 200, "header": {"x-krakend-completed": ""}}))
+                .is_some()
+        );
+        assert!(difference(json!({"status_code": 200, "body": {"a": 2}})).is_some());
+    }
+}

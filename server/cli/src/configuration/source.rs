@@ -1,0 +1,319 @@
+//! What is published: a file as it is, or a directory with the files that its configuration names.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use http::Method;
+use krakend_bundle::{
+    FileRef, KEY, MAX_BYTES, Manifest, Spec, for_each_file, has_reference, has_secret, inside,
+};
+use krakend_log::tell;
+use serde_json::Value;
+
+use super::template;
+use crate::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::{encode, read},
+    refused::Refused,
+};
+
+/// Looked for in a directory, in this order.
+const MAIN: [&str; 2] = ["krakend.tmpl", "krakend.json"];
+const SPECS: &str = "specs";
+
+/// How a configuration is read.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Bundles and variables")]
+pub struct Reading {
+    /// In a directory, the file to start from [default: krakend.tmpl or krakend.json]
+    #[arg(long, value_name = "FILE")]
+    main: Option<String>,
+    /// Have each node fill in ${NAME} and ${NAME:-default}; implied by --var and by any ${secret:NAME}
+    #[arg(long)]
+    variables: bool,
+    /// The value of a variable on nodes that have none of their own, and in a template's conditions; can be repeated
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = variable)]
+    values: Vec<(String, String)>,
+}
+
+fn variable(text: &str) -> Result<(String, String), String> {
+    let pair = text
+        .split_once('=')
+        .filter(|(name, _)| !name.trim().is_empty());
+    let (name, value) = pair.ok_or("write it as NAME=VALUE")?;
+    Ok((name.trim().into(), value.into()))
+}
+
+/// A document, and the contents that it names.
+#[derive(Debug, Default)]
+pub struct Source {
+    pub document: Vec<u8>,
+    contents: BTreeMap<String, Vec<u8>>,
+}
+
+impl Source {
+    fn add(&mut self, content: Vec<u8>) -> FileRef {
+        let file = FileRef::of(&content);
+        self.contents.insert(file.sha256.clone(), content);
+        file
+    }
+
+    /// Stores the files, which comes before their version.
+    pub async fn store(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+        for (sha256, content) in &self.contents {
+            let ask = Ask {
+                method: Method::PUT,
+                path: format!("/v1/fleets/{}/files/{sha256}", encode(fleet)),
+                headers: vec![("content-type", "application/octet-stream".into())],
+                body: content.clone(),
+                ..Ask::default()
+            };
+            client.ask(ask).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Reading {
+    pub async fn read(
+        &self,
+        client: &ApiClient,
+        (path, fleet): (&Path, &str),
+        output: Output,
+    ) -> anyhow::Result<Source> {
+        let mut notes = Vec::new();
+        let (mut source, mut manifest) = (Source::default(), Manifest::default());
+        let values: BTreeMap<_, _> = self.values.iter().cloned().collect();
+        let mut has_variables = self.variables || !values.is_empty();
+        let text = if path.is_dir() {
+            let main = self.main_in(path)?;
+            let mut text = text_of(&path.join(&main))?;
+            has_variables |= has_secret(&text);
+            if template::is_one(&main, &text, path) {
+                let found = template::gather(path, &main)?;
+                has_variables |= found.files.values().any(|it| has_secret(it));
+                let sources = found
+                    .files
+                    .iter()
+                    .map(|(name, it)| (name.clone(), source.add(it.clone().into_bytes())));
+                manifest.sources = sources.collect();
+                let rendered = template::render(client, fleet, found, &values, &mut notes).await?;
+                (text, has_variables) = krakend_bundle::template::finish(&rendered, has_variables);
+            }
+            manifest.files = files(path, &text, &mut source, &mut notes)?;
+            manifest.specs = specs(path, &mut source)?;
+            has_variables |= manifest
+                .specs
+                .values()
+                .any(|it| has_secret(&String::from_utf8_lossy(&source.contents[&it.sha256])));
+            text
+        } else {
+            ensure!(
+                self.main.is_none(),
+                "--main is for a directory, and {} is none",
+                path.display()
+            );
+            source.document = read(path)?;
+            let text = krakend_settings::decode(&source.document).unwrap_or_default();
+            // One that was exported has its manifest, and stays as it is.
+            has_variables |= has_secret(&text) && Manifest::of(text.as_bytes()) == Ok(None);
+            if !has_variables {
+                return Ok(source);
+            }
+            text
+        };
+        manifest.variables = has_variables.then_some(values);
+        manifest.check_size().map_err(|why| anyhow!(why))?;
+        if manifest != Manifest::default() {
+            ensure!(
+                Manifest::of(text.as_bytes()) == Ok(None),
+                "the configuration has `{KEY}` already: publish the file alone and without flags for variables, or remove that member"
+            );
+            knows_bundles(client, fleet).await?;
+        }
+        // Programs read problems there, and nothing else.
+        for note in notes.iter().filter(|_| output == Output::Table) {
+            tell!("{note}");
+        }
+        source.document = manifest.attach(&text).into_bytes();
+        Ok(source)
+    }
+
+    fn main_in(&self, dir: &Path) -> anyhow::Result<String> {
+        if let Some(main) = &self.main {
+            return inside(main)
+                .with_context(|| format!("--main {main} is not inside {}", dir.display()));
+        }
+        let found = MAIN.into_iter().find(|it| dir.join(it).is_file());
+        let none = || {
+            format!(
+                "{} has neither {}: name the configuration with --main",
+                dir.display(),
+                MAIN.join(" nor ")
+            )
+        };
+        found.map(Into::into).with_context(none)
+    }
+}
+
+/// A manager of the first release would hand the references to its nodes as they are.
+async fn knows_bundles(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+    let asked = client
+        .get::<Value>(&format!("/v1/fleets/{}/policy", encode(fleet)))
+        .await;
+    match asked {
+        Err(error)
+            if error
+                .downcast_ref::<Refused>()
+                .is_some_and(|it| it.kind() == "not-found") =>
+        {
+            bail!("the manager is too old for bundles and variables: upgrade it")
+        }
+        asked => asked.map(drop),
+    }
+}
+
+fn content_of(path: &Path) -> anyhow::Result<Vec<u8>> {
+    let bytes = std::fs::metadata(path).map_or(0, |it| it.len());
+    ensure!(
+        bytes <= MAX_BYTES,
+        "{} has {bytes} bytes; a bundle may have {MAX_BYTES} in all",
+        path.display()
+    );
+    read(path)
+}
+
+/// Without a byte order mark, and in UTF-8.
+pub(super) fn text_of(path: &Path) -> anyhow::Result<String> {
+    krakend_settings::decode(&content_of(path)?)
+        .with_context(|| format!("reading {}", path.display()))
+}
+
+/// The files below a directory, relative to `dir` and in order. Hidden ones are an editor's or Git's.
+pub(super) fn listed(dir: &Path, below: &str) -> anyhow::Result<Vec<String>> {
+    /// Links may lead in a circle.
+    const MAX_DEPTH: usize = 16;
+    ensure!(
+        below.matches('/').count() < MAX_DEPTH,
+        "{below} is nested too deeply"
+    );
+    let reading = || format!("reading {}", dir.join(below).display());
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(dir.join(below)).with_context(reading)? {
+        let name = entry
+            .with_context(reading)?
+            .file_name()
+            .to_string_lossy()
+            .into_owned();
+        let path = format!("{below}/{name}");
+        match dir.join(&path).is_dir() {
+            _ if name.starts_with('.') => {}
+            true => names.extend(listed(dir, &path)?),
+            false => names.push(path),
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Those that the document names and the directory has. What is wrong with the document is for the manager's check to say.
+fn files(
+    dir: &Path,
+    document: &str,
+    source: &mut Source,
+    notes: &mut Vec<String>,
+) -> anyhow::Result<BTreeMap<String, FileRef>> {
+    let mut named = BTreeMap::new();
+    for_each_file(
+        &mut serde_json::from_str(document).unwrap_or_default(),
+        &mut |path, key| {
+            named.insert(path.clone(), key.to_owned());
+        },
+    );
+    let mut files = BTreeMap::new();
+    for (path, key) in named.into_iter().filter(|(path, _)| !has_reference(path)) {
+        match inside(&path)
+            .map(|it| dir.join(it))
+            .filter(|it| it.is_file())
+        {
+            Some(found) => drop(files.insert(path, source.add(content_of(&found)?))),
+            None => notes.push(format!(
+                "{path} (`{key}`) is not in {}: each node must have it",
+                dir.display()
+            )),
+        }
+    }
+    Ok(files)
+}
+
+fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, FileRef>> {
+    let names = if dir.join(SPECS).is_dir() {
+        listed(dir, SPECS)?
+    } else {
+        Vec::new()
+    };
+    let specs = names
+        .into_iter()
+        .filter(|it| it.to_ascii_lowercase().ends_with(".json"))
+        .map(|name| {
+            let text = text_of(&dir.join(&name))?;
+            Spec::read(text.as_bytes())
+                .map_err(|why| anyhow!("{}: {why}", dir.join(&name).display()))?;
+            Ok((name, source.add(text.into_bytes())))
+        });
+    specs.collect()
+}
+
+/// Writes a version as the directory that it could be published from. The flags which that takes.
+pub async fn export(
+    client: &ApiClient,
+    fleet: &str,
+    document: &[u8],
+    dir: &Path,
+) -> anyhow::Result<String> {
+    let is_empty = std::fs::read_dir(dir).map_or(true, |mut it| it.next().is_none());
+    ensure!(
+        is_empty,
+        "{} is not empty: name a new directory",
+        dir.display()
+    );
+    let manifest = Manifest::of(document).map_err(|why| anyhow!(why))?;
+    let mut all: Vec<(PathBuf, Vec<u8>)> = Vec::new();
+    for (name, file) in manifest.iter().flat_map(Manifest::all) {
+        let path = inside(name)
+            .with_context(|| format!("the version's file {name:?} leads out of its directory"))?;
+        let ask = Ask {
+            path: format!("/v1/fleets/{}/files/{}", encode(fleet), file.sha256),
+            ..Ask::default()
+        };
+        all.push((dir.join(path), client.ask(ask).await?));
+    }
+    match &manifest {
+        None => all.push((dir.join(MAIN[1]), document.into())),
+        Some(manifest) if manifest.sources.is_empty() => {
+            let mut root: serde_json::Map<String, Value> = serde_json::from_slice(document)?;
+            root.shift_remove(KEY);
+            all.push((
+                dir.join(MAIN[1]),
+                format!("{:#}\n", Value::from(root)).into_bytes(),
+            ));
+        }
+        Some(_) => {}
+    }
+    for (path, content) in all {
+        let parent = path.parent().unwrap_or(dir);
+        std::fs::create_dir_all(parent).with_context(|| format!("making {}", parent.display()))?;
+        crate::output::write_to(Some(&path), &content)?;
+    }
+    let variables = manifest.and_then(|it| it.variables);
+    let values = variables
+        .iter()
+        .flatten()
+        .map(|(name, _)| format!(" --var {name}=…"));
+    Ok(match values.collect::<String>() {
+        none if none.is_empty() && variables.is_some() => " --variables".into(),
+        flags => flags,
+    })
+}

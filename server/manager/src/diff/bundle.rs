@@ -1,0 +1,45 @@
+//! The files and variables of bundles, one by one.
+
+use std::collections::BTreeSet;
+
+use krakend_api::{ChangeKind, ConfigurationChange};
+use krakend_bundle::KEY;
+use serde_json::Value;
+
+const PARTS: [(&str, &str); 4] = [
+    ("files", "file"),
+    ("specs", "spec"),
+    ("sources", "source"),
+    ("variables", "variable"),
+];
+
+pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
+    let mut changes = Vec::new();
+    for (part, word) in PARTS {
+        let (old, new) = (&old[KEY][part], &new[KEY][part]);
+        let names = [old, new].into_iter().filter_map(Value::as_object);
+        for name in names.flat_map(|it| it.keys()).collect::<BTreeSet<_>>() {
+            let told = |it: &Value| match it.get("bytes") {
+                Some(bytes) => format!("{bytes} bytes"),
+                None => it.to_string(),
+            };
+            let (kind, detail) = match (old.get(name), new.get(name)) {
+                (Some(old), Some(new)) if old != new => (
+                    ChangeKind::Changed,
+                    format!("{} → {}", told(old), told(new)),
+                ),
+                (None, Some(new)) => (ChangeKind::Added, format!("{} added", told(new))),
+                (Some(old), None) => (ChangeKind::Removed, format!("{} removed", told(old))),
+                _ => continue,
+            };
+            changes.push(ConfigurationChange {
+                kind,
+                subject: format!("{word} {name}"),
+                method: None,
+                endpoint: None,
+                details: vec![detail],
+            });
+        }
+    }
+    changes
+}

@@ -1,0 +1,230 @@
+//! The files of bundles, and templates that a node's KrakenD renders.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, State},
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse, Response},
+};
+use krakend_api as api;
+use krakend_bundle::{MAX_BYTES, Manifest};
+use krakend_domain::{Chunk, Command, Digest, GatewayKind, NodeState, Rejected, StoredFile};
+use krakend_proto::node::{Render, question::Question};
+use sha2::Digest as _;
+
+use super::{
+    Api,
+    access::Operator,
+    configuration::{existing, fleet_name},
+    deadline::deadline,
+    document::compress,
+    large,
+    openapi::common,
+    problem::Failure,
+    read::linearizable,
+    threads::blocking,
+    tokens::parse,
+    write,
+};
+use crate::{clock, nodes::ask_node};
+
+/// A session's messages hold 4 MiB.
+const MAX_TEMPLATE_BYTES: usize = 3 << 20;
+const RENDER_WITHIN: Duration = Duration::from_secs(25);
+const MAX_ASKED: usize = 3;
+
+/// `None` for a plain document.
+pub fn manifest(document: &[u8]) -> Result<Option<Manifest>, Failure> {
+    let read = Manifest::of(document);
+    read.map_err(|why| Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "malformed", why))
+}
+
+/// The contents that a document names; `None` for a plain one.
+pub fn files(document: &[u8]) -> Result<Option<Vec<Digest>>, Failure> {
+    Ok(manifest(document)?.map(|manifest| {
+        let all = manifest.all().filter_map(|(_, it)| it.sha256.parse().ok());
+        let mut all: Vec<_> = all.collect();
+        all.sort_unstable();
+        all.dedup();
+        all
+    }))
+}
+
+fn digest(text: &str) -> Result<Digest, Failure> {
+    let read = text.parse::<Digest>();
+    read.map_err(|error| Failure::bad_request("bad-id", format!("{text:?}: {error}")))
+}
+
+/// Store a file for a bundle
+///
+/// A version names its files by SHA-256 in the document's member `@bundle`, and they are stored first. A file that no version names
+/// is dropped after an hour. Needs feature level 11.
+#[utoipa::path(
+    put,
+    path = "/v1/fleets/{fleet}/files/{sha256}",
+    operation_id = "store_file",
+    params(common::Fleet, ("sha256" = String, Path, pattern = "^[0-9a-f]{64}$"), common::Timeout),
+    request_body(content = String, content_type = "application/octet-stream"),
+    responses((status = 204, description = "Stored"), (status = 404), (status = 409), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn store(
+    State(api): State<Arc<Api>>,
+    Operator(caller): Operator,
+    Path((fleet, sha256)): Path<(String, String)>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Failure> {
+    let (fleet, sha256) = (fleet_name(&fleet)?, digest(&sha256)?);
+    caller.may_change_fleet(&fleet)?;
+    if body.len() as u64 > MAX_BYTES {
+        let text = format!(
+            "the file has {} bytes; the limit is {MAX_BYTES}",
+            body.len()
+        );
+        return Err(Failure::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "too-large",
+            text,
+        ));
+    }
+    let state = linearizable(&api, deadline(&headers)?).await?.state;
+    existing(&state, &fleet)?;
+    let stored_ms = state.file(&fleet, &sha256).map(|it| it.stored_ms);
+    let packed = blocking(move || match Digest(sha2::Sha256::digest(&body).into()) {
+        found if found != sha256 => Err(Failure::bad_request(
+            "bad-id",
+            format!("the body's SHA-256 is {found}, not {sha256}"),
+        )),
+        _ if stored_ms.is_some() => Ok(Vec::new()),
+        _ => compress(&body),
+    });
+    let mut body = Bytes::from(packed.await??);
+    if stored_ms.is_some_and(|at| clock::decide_ms(&state) < at + StoredFile::UNNAMED_MS / 2) {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    let upload = match body.len() > Chunk::MAX_BYTES {
+        true => Some(large::stage(&api, std::mem::take(&mut body)).await?),
+        false => None,
+    };
+    // The audit trail has the publication; a file alone changes nothing.
+    let command = Command::StoreFile {
+        fleet,
+        sha256,
+        body,
+        upload,
+    };
+    if let Err(error) = api.group.propose(command, deadline(&headers)?).await {
+        large::discard(&api, upload).await;
+        return Err(error.into());
+    }
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// A file of a bundle, byte for byte
+#[utoipa::path(
+    get,
+    path = "/v1/fleets/{fleet}/files/{sha256}",
+    operation_id = "export_file",
+    params(common::Fleet, ("sha256" = String, Path, pattern = "^[0-9a-f]{64}$"), common::Timeout),
+    responses((status = 200, body = String, content_type = "application/octet-stream", description = "Its content"), (status = 500)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn export(
+    State(api): State<Arc<Api>>,
+    Operator(_): Operator,
+    Path((fleet, sha256)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let (fleet, sha256) = (fleet_name(&fleet)?, digest(&sha256)?);
+    let state = linearizable(&api, deadline(&headers)?).await?.state;
+    existing(&state, &fleet)?;
+    let file = state.file(&fleet, &sha256);
+    let file = file.ok_or_else(|| Failure::not_found(Rejected::NoSuchFile(sha256).to_string()))?;
+    let body = api
+        .nodes
+        .sessions
+        .rollouts
+        .documents
+        .file(sha256, file)
+        .await;
+    let broken = |why| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "damaged-version", why);
+    Ok(body.map_err(broken)?.body.into_response())
+}
+
+/// Have a node's KrakenD render a template
+///
+/// Nothing is published. 409 `no-krakend` when no node of the fleet runs one, 422 with KrakenD's words when it fails.
+#[utoipa::path(
+    post,
+    path = "/v1/fleets/{fleet}/render",
+    operation_id = "render_template",
+    params(common::Fleet, common::Timeout),
+    request_body(content = api::Template),
+    responses((status = 200, body = api::Rendered), (status = 409)),
+    security(("bearer" = ["operator"])),
+)]
+pub async fn render(
+    State(api): State<Arc<Api>>,
+    Operator(caller): Operator,
+    Path(fleet): Path<String>,
+    mut headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Failure> {
+    let fleet = fleet_name(&fleet)?;
+    caller.may_change_fleet(&fleet)?;
+    if body.len() > MAX_TEMPLATE_BYTES {
+        let text = format!(
+            "a node renders templates of up to {MAX_TEMPLATE_BYTES} bytes: install KrakenD where you publish"
+        );
+        return Err(Failure::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "too-large",
+            text,
+        ));
+    }
+    let template: api::Template = parse(&body, "{\"main\", \"files\": {path: text}, …}")?;
+    let state = linearizable(&api, deadline(&headers)?).await?.state;
+    existing(&state, &fleet)?;
+    let nodes = state.nodes_of(&fleet);
+    let nodes =
+        nodes.filter(|it| it.gateway == GatewayKind::Krakend && it.state == NodeState::Active);
+    let mut why = "none runs one".to_owned();
+    headers.remove("idempotency-key");
+    for node in nodes.take(MAX_ASKED) {
+        // A template runs on the node, and can read what KrakenD can.
+        let done = (
+            "render-template",
+            node.name.clone(),
+            Some(template.main.clone()),
+        );
+        write::note(&api, &caller, &headers, done).await?;
+        let question = Question::Render(Render {
+            template: body.clone(),
+        });
+        let by = format!("KrakenD {} on {}", node.gateway_version, node.name);
+        why = match ask_node(&api.nodes, node.id, question, RENDER_WITHIN).await {
+            Ok(answer) if !answer.refusal.is_empty() => {
+                let text = format!("{by} cannot render the template: {}", answer.refusal);
+                return Err(Failure::new(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    "invalid-configuration",
+                    text,
+                ));
+            }
+            Ok(answer) if answer.problem.is_empty() => {
+                let text = String::from_utf8_lossy(&answer.document).into_owned();
+                return Ok(Json(api::Rendered { text, by }).into_response());
+            }
+            Ok(answer) => format!("{}: {}", node.name, answer.problem),
+            Err(error) => format!("{}: {error}", node.name),
+        };
+    }
+    let text = format!(
+        "no node of fleet {fleet} can render a template with KrakenD ({why}): install KrakenD where you publish"
+    );
+    Err(Failure::new(StatusCode::CONFLICT, "no-krakend", text))
+}

@@ -1,0 +1,211 @@
+//! This machine's part in a bundle: copies of its files, and the values of its variables and secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use krakend_bundle::{FileRef, Given, Kind, Machine, Manifest, Reference, Resolved, Spec, resolve};
+use krakend_proto::node::node_service_client::NodeServiceClient;
+use tonic::transport::Channel;
+
+use crate::applier::download::{self, DownloadError};
+use crate::disk;
+use crate::orders::Wanted;
+use crate::runtime::Refusal;
+use crate::settings::Settings;
+
+const MAX_VALUE_BYTES: u64 = 1 << 20;
+/// The programs' own settings and tokens are nothing for a configuration to read.
+const OWN_VARIABLES: [&str; 2] = ["KRAKEND_NODE_", "KRAKEND_CM_"];
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct Bundles {
+    directory: PathBuf,
+    variables: BTreeMap<String, String>,
+    secrets_dir: Option<PathBuf>,
+}
+
+/// A version as its gateway gets it.
+#[derive(Clone)]
+pub enum Ready {
+    Plain(Arc<Vec<u8>>),
+    Bundle(Arc<Resolved>),
+}
+
+impl Ready {
+    pub fn document(&self) -> &[u8] {
+        match self {
+            Self::Plain(document) => document,
+            Self::Bundle(resolved) => &resolved.document,
+        }
+    }
+}
+
+fn refusal(text: String) -> Refusal {
+    Refusal { text }
+}
+
+impl Bundles {
+    pub fn new(settings: &Settings) -> Self {
+        let directory = settings.data_dir.join("files");
+        Self {
+            // KrakenD may run in another directory.
+            directory: std::path::absolute(&directory).unwrap_or(directory),
+            variables: settings.variables.clone(),
+            secrets_dir: settings.secrets_dir.clone(),
+        }
+    }
+
+    /// By content, so versions share what is the same. The name's end stays, for those who read errors.
+    fn place(&self, name: &str, file: &FileRef) -> PathBuf {
+        let name = name.rsplit('/').next().unwrap_or_default().chars();
+        let name = name.filter(|it| it.is_ascii_alphanumeric() || "._-".contains(*it));
+        let name: String = name.take(100).collect();
+        self.directory.join(format!("{}-{name}", file.sha256))
+    }
+
+    fn read(&self, name: &str, file: &FileRef) -> Option<Vec<u8>> {
+        let content = disk::read(&self.place(name, file)).ok()??;
+        (FileRef::of(&content) == *file).then_some(content)
+    }
+
+    /// Downloads the files that are not here, or are damaged.
+    pub async fn fetch(
+        &self,
+        manager: &NodeServiceClient<Channel>,
+        document: &[u8],
+    ) -> Result<(), DownloadError> {
+        let manifest = Manifest::of(document).ok().flatten().unwrap_or_default();
+        for (name, file) in manifest.needed() {
+            let Some(digest) = file
+                .sha256
+                .parse()
+                .ok()
+                .filter(|_| self.read(name, file).is_none())
+            else {
+                continue;
+            };
+            let wanted = Wanted {
+                number: 0,
+                digest,
+                body_sha256: digest,
+                size_bytes: file.bytes,
+            };
+            let content = download::document(manager.clone(), &wanted).await?;
+            disk::make_directory(&self.directory)?;
+            disk::write(&self.place(name, file), &content)?;
+        }
+        Ok(())
+    }
+
+    /// Fills the document in with the values as they are at this moment.
+    pub fn ready(&self, document: &Arc<Vec<u8>>) -> Result<Ready, Refusal> {
+        let Some(manifest) = Manifest::of(document).map_err(refusal)? else {
+            return Ok(Ready::Plain(document.clone()));
+        };
+        // Without its script or its keys a gateway may start, and let everybody in.
+        if let Some((name, _)) = manifest
+            .files
+            .iter()
+            .find(|(name, it)| self.read(name, it).is_none())
+        {
+            return Err(refusal(format!(
+                "this node's copy of {name} is missing or damaged"
+            )));
+        }
+        Ok(Ready::Bundle(Arc::new(self.fill(document, &manifest)?)))
+    }
+
+    fn fill(&self, text: &[u8], manifest: &Manifest) -> Result<Resolved, Refusal> {
+        let resolved = disk::aside(|| resolve(text, manifest, self)).map_err(refusal)?;
+        for (secret, reference) in &resolved.secrets {
+            krakend_log::hide(secret, reference);
+        }
+        Ok(resolved)
+    }
+
+    /// The version's specs, by name. They may name variables and secrets as its document does.
+    pub fn specs(&self, document: &[u8]) -> Result<Vec<(String, Spec)>, Refusal> {
+        let manifest = Manifest::of(document).map_err(refusal)?.unwrap_or_default();
+        let specs = manifest.specs.iter().map(|(name, file)| {
+            let named = |why: String| refusal(format!("{name}: {why}"));
+            let text = self
+                .read(name, file)
+                .ok_or_else(|| named("this node's copy is damaged".into()))?;
+            let filled = self.fill(&text, &manifest).map_err(|it| named(it.text))?;
+            Ok((name.clone(), Spec::read(&filled.document).map_err(named)?))
+        });
+        specs.collect()
+    }
+
+    /// Removes the files that none of these documents names.
+    pub fn tidy<'d>(&self, documents: impl IntoIterator<Item = &'d Arc<Vec<u8>>>) {
+        let mut kept = BTreeSet::new();
+        for manifest in documents
+            .into_iter()
+            .filter_map(|it| Manifest::of(it).ok()?)
+        {
+            kept.extend(manifest.needed().map(|(name, file)| self.place(name, file)));
+        }
+        let entries = disk::aside(|| std::fs::read_dir(&self.directory).map(Vec::from_iter));
+        for entry in entries
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|it| !kept.contains(&it.path()))
+        {
+            // One that stays behind costs only its space.
+            let _ = disk::remove(&entry.path());
+        }
+    }
+}
+
+/// `None` where there is no such file. Editors and `echo` end it with a line break that nobody means.
+fn value_in(file: &Path) -> Result<Option<String>, String> {
+    let failed = |why: String| format!("{}: {why}", file.display());
+    match std::fs::metadata(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Ok(found) if found.len() > MAX_VALUE_BYTES => {
+            return Err(failed(format!("it has over {MAX_VALUE_BYTES} bytes")));
+        }
+        _ => {}
+    }
+    let text = krakend_settings::read_text(file).map_err(|error| failed(error.to_string()))?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(failed("the file is empty".into())),
+        text => Ok(Some(text.into())),
+    }
+}
+
+impl Machine for Bundles {
+    /// `service.yml`, which is no place for secrets; then the directory, whose files all count as secrets; then the environment.
+    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
+        let (name, is_secret) = (reference.name, reference.kind == Kind::Secret);
+        if let Some(value) = self.variables.get(name).filter(|_| !is_secret) {
+            return Ok(Some(Given {
+                value: value.clone(),
+                is_secret,
+            }));
+        }
+        let in_file = self
+            .secrets_dir
+            .as_ref()
+            .map(|dir| value_in(&dir.join(name)));
+        if let Some(value) = in_file.transpose()?.flatten() {
+            return Ok(Some(Given {
+                value,
+                is_secret: true,
+            }));
+        }
+        let is_own = OWN_VARIABLES.iter().any(|it| name.starts_with(it));
+        let value = std::env::var(name)
+            .ok()
+            .filter(|it| !it.is_empty() && !is_own);
+        Ok(value.map(|value| Given { value, is_secret }))
+    }
+
+    fn path(&self, name: &str, file: &FileRef) -> String {
+        self.place(name, file).to_string_lossy().into_owned()
+    }
+}

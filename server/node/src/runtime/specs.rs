@@ -1,0 +1,94 @@
+//! A version's specs, sent to a gateway that serves nobody else.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use http::{Request, header::HOST};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_util::rt::TokioIo;
+use krakend_bundle::{Answered, Spec};
+use tokio::net::TcpStream;
+
+use super::Refusal;
+
+const WITHIN: Duration = Duration::from_secs(30);
+const MAX_BODY_BYTES: usize = 16 << 20;
+/// After so many failures the rest tell nothing new.
+const MAX_TOLD: usize = 5;
+
+/// One after the other, by name: a later one may need what an earlier one did.
+pub(super) async fn hold(specs: &[(String, Spec)], gateway: SocketAddr) -> Result<(), Refusal> {
+    let mut failed = Vec::new();
+    for (name, spec) in specs {
+        let answer = tokio::time::timeout(WITHIN, send(spec, gateway)).await;
+        let difference = match answer.context("no answer in time").and_then(|it| it) {
+            Ok(answer) => difference(spec, &answer),
+            Err(error) => Some(format!("{error:#}")),
+        };
+        failed.extend(difference.map(|it| format!("{name} fails: {it}")));
+        if failed.len() == MAX_TOLD {
+            break;
+        }
+    }
+    match failed.join("\n") {
+        text if text.is_empty() => Ok(()),
+        text => Err(Refusal { text }),
+    }
+}
+
+fn difference(spec: &Spec, answer: &Answered) -> Option<String> {
+    let hide = |text: &str| krakend_log::hidden(text).into_owned();
+    spec.difference(answer, &hide).or_else(|| {
+        let schema = match jsonschema::options().build(spec.expected.schema.as_ref()?) {
+            Ok(schema) => schema,
+            Err(error) => return Some(format!("its schema cannot be read: {error}")),
+        };
+        let Ok(body) = serde_json::from_slice(&answer.body) else {
+            return Some("the body is no JSON".into());
+        };
+        let error = schema.validate(&body).err()?;
+        Some(format!(
+            "the body does not match the schema: {}",
+            error.masked()
+        ))
+    })
+}
+
+async fn send(spec: &Spec, gateway: SocketAddr) -> anyhow::Result<Answered> {
+    let (host, target) = spec.host_and_target();
+    let method = match spec.request.method.trim() {
+        "" => "GET".to_owned(),
+        method => method.to_ascii_uppercase(),
+    };
+    let mut request = Request::builder().method(method.as_str()).uri(target);
+    for (name, value) in &spec.request.header {
+        request = request.header(name, value);
+    }
+    if request
+        .headers_ref()
+        .is_some_and(|it| !it.contains_key(HOST))
+    {
+        request = request.header(HOST, host);
+    }
+    let request = request.body(Full::new(Bytes::from(spec.body())));
+    let request = request.context("its request cannot be sent")?;
+    let stream = TokioIo::new(TcpStream::connect(gateway).await?);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    // It ends with the sender.
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
+    let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    Ok(Answered {
+        status: head.status.as_u16(),
+        headers: (head.headers.iter())
+            .map(|(name, value)| (name.to_string(), text(value)))
+            .collect(),
+        body: body
+            .map_err(|error| anyhow::anyhow!(error))?
+            .to_bytes()
+            .into(),
+    })
+}
