@@ -8,7 +8,7 @@ use crate::run;
 
 /// The most that a browser may have to load, in bytes after compression.
 ///
-/// All pages together take 940,000: the module 890,000, fonts 26,000, style 14,000, JavaScript 9,000.
+/// All pages together take 973,000: the module 922,000, fonts 26,000, style 14,000, JavaScript 9,000.
 ///
 /// leptos' `--cfg erase_components` is not set: erased elements lose all attributes and get them anew whenever they are drawn again, which
 /// here is every second.

@@ -1,6 +1,7 @@
 //! Managers of this version beside those of an earlier one: programs from `KRAKEND_PREVIOUS_BIN`, else the same program, told not
 //! to know its newest feature level. `server/raft/tests/all/formats.rs` holds what a group that is held at a level may write.
 
+mod nodes;
 mod stored;
 
 use anyhow::{Result, ensure};

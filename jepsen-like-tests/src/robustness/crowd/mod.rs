@@ -102,7 +102,7 @@ pub async fn crowd(
     install(options, &clients, &prepared.secret, size.nodes as u64).await?;
     let dir = std::fs::canonicalize(&options.dir)?;
     let file = dir.join("node-join-token");
-    write_private(&file, &join_token(&clients).await?)?;
+    write_private(&file, &join_token(&clients, "default").await?)?;
     let seeds: Vec<_> = (0..managers).map(|host| lab.address(host)).collect();
     let program = options.program.with_file_name("krakend-node");
     let common = Common {

@@ -99,7 +99,11 @@ impl Fleet {
         let limit = if scarce { SEATS } else { NODES as u64 };
         install(options, clients, secret, limit).await?;
         let dir = std::fs::canonicalize(&options.dir)?;
-        let token = join_token(clients).await?;
+        let fleet = match options.workloads.contains(&Workload::Rollout) {
+            true => rollouts::own_fleet(clients).await?,
+            false => "default",
+        };
+        let token = join_token(clients, fleet).await?;
         let file = dir.join("node-join-token");
         write_private(&file, &token)?;
         let seeds: Vec<_> = (0..options.managers)
@@ -455,8 +459,8 @@ pub async fn install(
 ///
 /// # Errors
 /// No manager makes one.
-pub async fn join_token(clients: &Clients) -> Result<String> {
-    let body = json!({"fleet": "default", "ttl_s": 86_400, "max_uses": 1_000});
+pub async fn join_token(clients: &Clients, fleet: &str) -> Result<String> {
+    let body = json!({"fleet": fleet, "ttl_s": 86_400, "max_uses": 1_000});
     let ask = Ask::json("POST", "/v1/join-tokens", &body);
     let made = taken(clients, ask, "a join token is made").await?;
     let token = made["token"].as_str().context("no token in the answer")?;

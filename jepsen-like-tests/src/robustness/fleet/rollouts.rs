@@ -9,13 +9,23 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::{Fleet, LOOK, LOOK_EVERY, NODES, lane, taken};
+use super::{Clients, Fleet, LOOK, LOOK_EVERY, NODES, lane, taken};
 use crate::http::Ask;
 use crate::robustness::checker::{Finding, Obeyed};
+use crate::robustness::workload::make_fleet;
 use crate::wait;
 
 /// Every deadline of a rollout may run out in turn.
 const ENDS_WITHIN: Duration = Duration::from_secs(120);
+
+/// Not `default`, whose versions are a register of the other workloads.
+const FLEET: &str = "gateways";
+
+/// Makes the fleet that the nodes join.
+pub async fn own_fleet(clients: &Clients) -> Result<&'static str> {
+    make_fleet(&clients.next(), FLEET, super::WITHIN).await?;
+    Ok(FLEET)
+}
 
 /// See the module.
 #[derive(Clone, Debug)]
@@ -26,7 +36,7 @@ pub struct Rollouts {
 
 fn publication(number: u64, parent: Option<&str>) -> Ask {
     let document = json!({"version": 3, "name": format!("number {number}"), "endpoints": []});
-    let ask = Ask::json("POST", "/v1/fleets/default/versions", &document);
+    let ask = Ask::json("POST", format!("/v1/fleets/{FLEET}/versions"), &document);
     match parent {
         Some(digest) => ask.header("if-match", format!("\"{digest}\"")),
         None => ask.header("if-none-match", "*"),
@@ -34,7 +44,7 @@ fn publication(number: u64, parent: Option<&str>) -> Ask {
 }
 
 fn steering(rollout: &Value, action: &str) -> Ask {
-    let path = format!("/v1/fleets/default/rollouts/{}/{action}", rollout["id"]);
+    let path = format!("/v1/fleets/{FLEET}/rollouts/{}/{action}", rollout["id"]);
     Ask {
         method: "POST",
         ..Ask::get(path)
@@ -55,11 +65,11 @@ impl Rollouts {
     /// The group takes neither.
     pub async fn prepare(fleet: &Fleet) -> Result<Self> {
         let policy = json!({"canary": "1", "batches": "each:3", "max_unavailable": "2", "verify_s": 0, "node_deadline_s": 5});
-        let ask = Ask::json("PUT", "/v1/fleets/default/policy", &policy);
+        let ask = Ask::json("PUT", format!("/v1/fleets/{FLEET}/policy"), &policy);
         taken(&fleet.clients, ask, "the policy is set").await?;
         taken(
             &fleet.clients,
-            publication(0, None),
+            publication(0, None).header("idempotency-key", "the first version"),
             "a version is published",
         )
         .await?;
@@ -79,7 +89,7 @@ impl Rollouts {
         tasks
     }
 
-    async fn default_fleet(&self, manager: usize) -> Option<Value> {
+    async fn summary(&self, manager: usize) -> Option<Value> {
         let reply = self
             .fleet
             .clients
@@ -87,7 +97,7 @@ impl Rollouts {
             .await;
         let list = reply.json()?;
         let mut fleets = list["fleets"].as_array()?.iter();
-        fleets.find(|it| it["name"] == "default").cloned()
+        fleets.find(|it| it["name"] == FLEET).cloned()
     }
 
     async fn publish(self, stop: CancellationToken) {
@@ -101,7 +111,7 @@ impl Rollouts {
             }
             let members = self.fleet.clients.members();
             let manager = members[rng.random_range(0..members.len())];
-            let Some(fleet) = self.default_fleet(manager).await else {
+            let Some(fleet) = self.summary(manager).await else {
                 continue;
             };
             let rollout = &fleet["rollout"];
@@ -165,7 +175,7 @@ impl Rollouts {
     pub async fn end(&self) -> Finding {
         let ended = wait::until("the rollout ends", ENDS_WITHIN, async || {
             let manager = self.fleet.clients.members()[0];
-            let Some(fleet) = self.default_fleet(manager).await else {
+            let Some(fleet) = self.summary(manager).await else {
                 return Ok(wait::Seen::No("the manager is silent".into()));
             };
             let rollout = &fleet["rollout"];

@@ -117,25 +117,31 @@ async fn versions_of_key(client: &Client, manager: usize, key: usize) -> Result<
 /// # Errors
 /// Not made within `limit`.
 pub async fn make_fleets(client: &Client, limit: Duration) -> Result<()> {
-    let turn = AtomicUsize::new(0);
     // The first is there from the start.
     for key in 1..client.shared.keys {
-        wait::until("a fleet is made", limit, async || {
-            let manager = in_turn(client, &turn);
-            let ask = Ask {
-                method: "PUT",
-                path: format!("/v1/fleets/{}", fleet(key)),
-                ..Ask::default()
-            };
-            let reply = client.shared.send(manager, ask, PATIENCE).await;
-            Ok(match reply.status() {
-                Some(200 | 201) => wait::Seen::Yes(()),
-                _ => wait::Seen::No(format!("{:?}", reply.outcome())),
-            })
-        })
-        .await?;
+        make_fleet(client, &fleet(key), limit).await?;
     }
     Ok(())
+}
+
+/// # Errors
+/// Not made within `limit`.
+pub async fn make_fleet(client: &Client, name: &str, limit: Duration) -> Result<()> {
+    let turn = AtomicUsize::new(0);
+    wait::until("a fleet is made", limit, async || {
+        let manager = in_turn(client, &turn);
+        let ask = Ask {
+            method: "PUT",
+            path: format!("/v1/fleets/{name}"),
+            ..Ask::default()
+        };
+        let reply = client.shared.send(manager, ask, PATIENCE).await;
+        Ok(match reply.status() {
+            Some(200 | 201) => wait::Seen::Yes(()),
+            _ => wait::Seen::No(format!("{:?}", reply.outcome())),
+        })
+    })
+    .await
 }
 
 /// All tokens as one manager has them, by name and id.

@@ -9,7 +9,7 @@ mod register;
 mod watch;
 
 pub use client::{Client, Clients, Reply, Server};
-pub use final_read::{barrier_write, make_fleets, read_everywhere, tokens, versions};
+pub use final_read::{barrier_write, make_fleet, make_fleets, read_everywhere, tokens, versions};
 pub use watch::Reader;
 
 use rand::SeedableRng;

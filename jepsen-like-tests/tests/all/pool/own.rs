@@ -1,5 +1,7 @@
 //! Nodes that differ from each other.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 
 use super::Pool;
@@ -19,5 +21,16 @@ impl Pool {
             pool.join(at).await?;
         }
         Ok(pool)
+    }
+
+    /// Starts a node anew as another program, which knows no labels.
+    pub async fn restart_as(&mut self, at: usize, program: PathBuf) -> Result<()> {
+        let file = self.nodes[at].dir.join("service.yml");
+        let settings = std::fs::read_to_string(&file)?;
+        std::fs::write(&file, settings.split("labels:").next().unwrap_or_default())?;
+        let own = std::mem::replace(&mut self.program, program);
+        let started = self.restart(at).await;
+        self.program = own;
+        started
     }
 }
