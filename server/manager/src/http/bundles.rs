@@ -95,8 +95,9 @@ pub async fn store(
     existing(&state, &fleet)?;
     let stored_ms = state.file(&fleet, &sha256).map(|it| it.stored_ms);
     let packed = blocking(move || match Digest(sha2::Sha256::digest(&body).into()) {
-        found if found != sha256 => Err(Failure::bad_request(
-            "bad-id",
+        found if found != sha256 => Err(Failure::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "malformed",
             format!("the body's SHA-256 is {found}, not {sha256}"),
         )),
         _ if stored_ms.is_some() => Ok(Vec::new()),

@@ -6,7 +6,7 @@ const TYPES: &[(u16, &str)] = &[
         400,
         "bad-consistency bad-cursor bad-event-id bad-fleet-name bad-gossip-key bad-id bad-idempotency-key \
          bad-if-match bad-index bad-limits bad-log-level bad-max-uses bad-name bad-order bad-parent \
-         bad-policy bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
+         bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
          bad-top bad-ttl bad-wait index-ahead malformed message-too-long no-such-fleet",
     ),
     (401, "bad-token unauthenticated"),
@@ -28,7 +28,7 @@ const TYPES: &[(u16, &str)] = &[
     (415, "unsupported-media-type"),
     (
         422,
-        "idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
+        "bad-policy idempotency-key-reused invalid-configuration license-algorithm license-claims license-disputed \
          license-expired license-malformed license-not-yet-valid license-other-group license-signature malformed",
     ),
     (428, "precondition-required"),

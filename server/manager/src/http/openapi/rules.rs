@@ -37,9 +37,10 @@ pub fn apply(path: &str, method: &str, operation: &mut Value, common: &Value, sc
     let parameters = parameters(operation, common);
     if let Some(body) = operation.get_mut("requestBody") {
         limit(body);
-        let schema = &mut body["content"]["application/json"]["schema"];
         // A body that can be left out is no null.
-        if let Some(given) = schema.get("oneOf").and_then(|forms| forms.get(1)).cloned() {
+        if let Some(schema) = body.pointer_mut("/content/application~1json/schema")
+            && let Some(given) = schema.get("oneOf").and_then(|forms| forms.get(1)).cloned()
+        {
             *schema = given;
         }
     }

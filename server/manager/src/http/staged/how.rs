@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use axum::http::StatusCode;
 use krakend_api as api;
 use krakend_domain::{How, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
 use serde::Deserialize;
@@ -47,7 +48,7 @@ impl HowQuery {
         let reason = self.now.as_deref().map(str::trim);
         if reason.is_some_and(|it| it.is_empty() || it.chars().count() > MAX_TEXT) {
             let text = format!("`now` must say why, in at most {MAX_TEXT} characters");
-            return Err(Failure::bad_request("bad-query", text));
+            return Err(bad_policy(text));
         }
         let policy = policy(api::RolloutPolicy {
             recommended: false,
@@ -64,7 +65,7 @@ impl HowQuery {
         if reason.is_some() && (has_steps || policy.verify_s.is_some() || policy.approval.is_some())
         {
             let text = "`now` skips canary, batches, verification and approval: leave out either `now` or those";
-            return Err(Failure::bad_request("bad-policy", text));
+            return Err(bad_policy(text));
         }
         Ok(How {
             policy,
@@ -74,6 +75,10 @@ impl HowQuery {
             ..How::default()
         })
     }
+}
+
+fn bad_policy(text: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-policy", text.into())
 }
 
 /// What makes a request another one under the same Idempotency-Key; empty where it asks for nothing special.
@@ -89,7 +94,7 @@ fn field<T: FromStr<Err = PolicyError>>(
     text: Option<String>,
 ) -> Result<Option<T>, Failure> {
     let read = text.map(|it| it.parse()).transpose();
-    read.map_err(|error| Failure::bad_request("bad-policy", format!("{name}: {error}")))
+    read.map_err(|error| bad_policy(format!("{name}: {error}")))
 }
 
 pub fn policy(asked: api::RolloutPolicy) -> Result<Policy, Failure> {
@@ -111,7 +116,7 @@ pub fn policy(asked: api::RolloutPolicy) -> Result<Policy, Failure> {
         }),
     };
     let checked = policy.check();
-    checked.map_err(|error| Failure::bad_request("bad-policy", error.to_string()))?;
+    checked.map_err(|error| bad_policy(error.to_string()))?;
     Ok(policy)
 }
 
