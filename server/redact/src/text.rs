@@ -167,7 +167,9 @@ impl Reader<'_> {
     }
 
     fn word(&mut self, word: &str, behind: &str) {
-        if !word.contains(char::is_alphanumeric) {
+        // `${secret:NAME}` only says which one a node is to fill in.
+        let is_reference = self.out.ends_with("${secret:") && behind.starts_with('}');
+        if is_reference || !word.contains(char::is_alphanumeric) {
             self.out.push_str(word);
             return;
         }
@@ -406,6 +408,7 @@ mod tests {
         for text in [
             "secret_file: /etc/krakend/group-secret",
             "token_file=/x/y",
+            "/?p=${secret:DB_PASSWORD} Bearer ${secret:api-key}",
             "the join token has expired: create another with `token create-join`",
             "2026-11-21T10:00:00Z manager-1 leads, term 4, index 120",
             "digest 44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a",

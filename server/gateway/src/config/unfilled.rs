@@ -14,10 +14,10 @@ impl Unfilled<'_> {
     pub fn message(self) -> String {
         match self {
             Unfilled::Variable(name) => format!(
-                "an unsubstituted variable: `{name}`; write its value, or run the file through envsubst before you publish it"
+                "an unsubstituted variable: `{name}`; write its value, or leave it to the nodes: \"${{NAME}}\" (\"${{json:NAME}}\" for a number) and `config publish --variables`"
             ),
             Unfilled::Template => {
-                "an unrendered template: let KrakenD render it (FC_ENABLE=1, FC_OUT=FILE), and use the result".to_owned()
+                "an unrendered template: publish its directory (`config publish DIR`), or use what KrakenD makes of it (FC_ENABLE=1, FC_OUT=FILE)".to_owned()
             }
         }
     }
