@@ -342,7 +342,7 @@ pub fn guide(stage: &Stage, next_version: &std::path::Path) -> String {
         nodes.join("\n               "),
         cli("status"),
         cli(&format!(
-            "config publish {} -m \"The second version\"",
+            "config publish {} -m \"The second version\" --canary 1 --verify 30s --wait",
             next_version.display()
         )),
         stage.managers.last().map_or(0, |one| pid(&one.process)),

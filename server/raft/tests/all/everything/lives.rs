@@ -144,8 +144,9 @@ pub fn of_level_11() -> Vec<Step> {
             node_id: krakend_domain::NodeId(super::NODES[0]),
             labels: [("zone".into(), "ams".into())].into(),
         },
-        Command::CreateFleet {
+        Command::DeclareFleet {
             name: bundled(),
+            gateway: krakend_domain::GatewayKind::Embedded,
             by: by(),
         },
         Command::StoreFile {
