@@ -59,6 +59,8 @@ async fn load(node: usize, address: SocketAddr, accounts: Accounts, stop: Arc<At
         let answer = Ask::get("/users/7").send(address, LIMIT).await;
         let at_ms = now_ms();
         match answer {
+            // A node that is still starting its gateway says so itself, and counts that under no endpoint.
+            Ok(answer) if answer.status.as_u16() == 503 => of(&accounts, node).unanswered += 1,
             Ok(answer) => {
                 let account = &mut *of(&accounts, node);
                 let first = *account.answered_ms.first().unwrap_or(&at_ms);

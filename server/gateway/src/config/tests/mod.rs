@@ -347,7 +347,7 @@ fn what_is_no_json_and_no_host_says_what_to_do() {
     for (document, words) in [
         (" \n", "is empty"),
         ("\u{feff}{}", "byte order mark"),
-        (template, "let KrakenD render it"),
+        (template, "publish its directory"),
         ("{\"version\": 3,}", "correct it here or just before"),
         (host("http://a:8").as_str(), "a one-digit port"),
         (host("a:8/").as_str(), "a one-digit port"),
