@@ -22,7 +22,7 @@ const (
 
 const usage = `Usage:
   krakend run   -c FILE [-p PORT] [-d]
-  krakend check -c FILE [-t] [-n] [-d]
+  krakend check -c FILE [-t] [-n] [-d] [-i INDENT]   (alias: validate)
   krakend version
 `
 
@@ -36,6 +36,7 @@ type options struct {
 }
 
 func main() {
+	applyEmulatedVersion()
 	fillAliases()
 	registerEncodings()
 	if len(os.Args) < 2 {
@@ -47,7 +48,7 @@ func main() {
 
 func dispatch(command string, args []string) int {
 	switch command {
-	case "run", "check":
+	case "run", "check", "validate":
 		opts, err := parseFlags(command, args)
 		if err == flag.ErrHelp {
 			fmt.Fprint(os.Stderr, usage)
@@ -96,6 +97,7 @@ func parseFlags(command string, args []string) (options, error) {
 	} else {
 		toggle(&o.testRoutes, "t", "test-gin-routes")
 		toggle(&o.lint, "n", "lint-no-network")
+		text(new(string), "i", "indent") // Accepted only: `check -d` prints no dump.
 	}
 	return o, set.Parse(splitClusters(args))
 }
@@ -105,7 +107,7 @@ func parseFlags(command string, args []string) (options, error) {
 func splitClusters(args []string) []string {
 	var out []string
 	for _, a := range args {
-		cluster := len(a) > 2 && a[0] == '-' && a[1] != '-' && strings.Trim(a[1:], "cpdtn") == ""
+		cluster := len(a) > 2 && a[0] == '-' && a[1] != '-' && strings.Trim(a[1:], "cpdtni") == ""
 		if !cluster {
 			out = append(out, a)
 			continue
