@@ -1,0 +1,30 @@
+//! KrakenD's flexible configuration: Go's `text/template` with Sprig, `marshal` and `include`.
+//!
+//! The `gotmpl` crate parses the templates, but this crate executes them. `gotmpl`'s executor
+//! has no positions in run-time errors and no bound on time or memory, and its maps are
+//! immutable, whereas Sprig's `set`, `unset` and `merge` change their argument.
+//!
+//! The crate reads neither files nor the process environment: the caller passes the sources and
+//! settings, and a [`Host`] supplies variables and partials. `README.md` lists the functions,
+//! the limits and the differences from Go.
+
+mod budget;
+mod context;
+mod error;
+mod executor;
+mod format;
+mod functions;
+mod host;
+mod parse;
+mod program;
+mod rendering;
+mod secrets;
+mod value;
+mod variable_uses;
+
+pub use error::{ErrorKind, Position, TemplateError};
+pub use functions::{UNSUPPORTED_FUNCTIONS, supported_functions};
+pub use host::{Host, Variable};
+pub use program::{Program, SourceFile};
+pub use rendering::{DerivedSecret, MissingInclude, RenderOptions, Rendering};
+pub use variable_uses::{VariableUse, VariableUses};

@@ -1,0 +1,71 @@
+//! A parsed set of templates, ready to be rendered any number of times.
+
+use std::collections::BTreeMap;
+
+use crate::context::Context;
+use crate::executor::Executor;
+use crate::parse::{self, Definitions};
+use crate::{Host, RenderOptions, Rendering, TemplateError, VariableUses};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceFile {
+    /// Appears in errors. Its last component is the name of the template.
+    pub path: String,
+    /// The content, without a byte order mark.
+    pub text: String,
+}
+
+impl SourceFile {
+    pub(crate) fn template_name(&self) -> &str {
+        self.path.rsplit('/').next().unwrap_or_default()
+    }
+}
+
+/// A main file and the templates that it can call.
+#[derive(Clone, Debug)]
+pub struct Program {
+    main_name: String,
+    /// Always contains `main_name`.
+    definitions: Definitions,
+}
+
+impl Program {
+    /// Parses the main file, then the templates in the given order.
+    ///
+    /// As with Go's `ParseFiles`, a later definition replaces an earlier one of the same name
+    /// unless it is empty. Unknown and unsupported functions are reported here, even in branches
+    /// that never run.
+    pub fn parse(main: &SourceFile, templates: &[SourceFile]) -> Result<Self, TemplateError> {
+        let mut definitions = Definitions::new();
+        for file in std::iter::once(main).chain(templates) {
+            for (name, definition) in parse::parse_file(file)? {
+                if !definition.body.is_empty_tree() || !definitions.contains_key(&name) {
+                    definitions.insert(name, definition);
+                }
+            }
+        }
+        Ok(Self {
+            main_name: main.template_name().to_owned(),
+            definitions,
+        })
+    }
+
+    /// The variables that any of the templates reads, found without rendering.
+    pub fn variable_uses(&self) -> VariableUses {
+        VariableUses::collect(&self.definitions)
+    }
+
+    /// Renders the main file. Each entry of `settings` is available as `.NAME`.
+    ///
+    /// Blocks the calling thread for up to about `options.timeout`.
+    pub fn render(
+        &self,
+        settings: &BTreeMap<String, serde_json::Value>,
+        host: &mut dyn Host,
+        options: &RenderOptions,
+    ) -> Result<Rendering, TemplateError> {
+        let main = &self.definitions[&self.main_name];
+        let context = Context::new(host, options, &main.file);
+        Executor::new(&self.definitions, context).run(main, settings)
+    }
+}

@@ -1,0 +1,75 @@
+//! The options and the result of one rendering.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::Position;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RenderOptions {
+    /// Treats a value that is exactly a placeholder as the empty string in conditions, defaults,
+    /// `eq` and `ne`. Rendering with and without this option shows both sides of a condition.
+    pub placeholders_are_empty: bool,
+    pub timeout: Duration,
+    pub max_output_bytes: usize,
+}
+
+impl Default for RenderOptions {
+    fn default() -> Self {
+        Self {
+            placeholders_are_empty: false,
+            timeout: Duration::from_secs(10),
+            max_output_bytes: 16 << 20,
+        }
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Rendering {
+    pub text: String,
+    /// The first distinct positions at which `<no value>` was printed.
+    pub missing_values: Vec<Position>,
+    /// The first distinct calls of `include` that found no file.
+    pub missing_includes: Vec<MissingInclude>,
+    /// The non-empty secrets that were read, and the strings that functions derived from them.
+    pub secrets: Vec<DerivedSecret>,
+}
+
+/// Omits the text if it may contain a secret.
+impl fmt::Debug for Rendering {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = formatter.debug_struct("Rendering");
+        if self.secrets.is_empty() {
+            fields.field("text", &self.text);
+        }
+        fields
+            .field("missing_values", &self.missing_values)
+            .field("missing_includes", &self.missing_includes)
+            .field("secrets", &self.secrets)
+            .finish()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingInclude {
+    /// The argument of `include`, with secrets replaced as in error messages.
+    pub name: String,
+    pub position: Position,
+}
+
+/// A secret, or a string that a function computed from one.
+#[derive(Clone, PartialEq, Eq)]
+pub struct DerivedSecret {
+    pub value: String,
+    /// The name of the variable that the secret came from.
+    pub variable: String,
+}
+
+impl fmt::Debug for DerivedSecret {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("DerivedSecret")
+            .field("variable", &self.variable)
+            .finish_non_exhaustive()
+    }
+}

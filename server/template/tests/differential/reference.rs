@@ -1,0 +1,96 @@
+//! Runs `krakend render-templates`, a command that only the reference KrakenD has.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::{Case, Outcome, PARTIAL_NAME, PARTIAL_TEXT, VARIABLES, settings};
+
+pub struct Reference {
+    program: PathBuf,
+}
+
+impl Reference {
+    /// Reports a skip if there is no reference KrakenD. In CI, having no KrakenD is a failure.
+    pub fn find() -> Option<Self> {
+        let named = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let on_path = std::env::split_paths(&path).map(|folder| folder.join("krakend"));
+        let Some(program) = named.into_iter().chain(on_path).find(|path| path.is_file()) else {
+            let why = "no KrakenD to compare with; run `cargo xtask setup`, or set KRAKEND_BIN";
+            assert!(
+                std::env::var_os("CI").is_none_or(|ci| ci != "true"),
+                "{why}"
+            );
+            eprintln!("SKIPPED: {why}");
+            return None;
+        };
+        let probe = Command::new(&program)
+            .arg("render-templates")
+            .output()
+            .unwrap();
+        if !probe.status.success() {
+            eprintln!(
+                "SKIPPED: {} has no `render-templates`; build deploy/reference-krakend",
+                program.display()
+            );
+            return None;
+        }
+        Some(Self { program })
+    }
+
+    pub fn function_names(&self) -> Vec<String> {
+        let responses = self.send(&[json!({ "list_functions": true })]);
+        serde_json::from_value(responses[0]["functions"].clone()).unwrap()
+    }
+
+    pub fn render(&self, cases: &[Case]) -> Vec<Outcome> {
+        let settings = settings();
+        let request = |case: &Case| {
+            let files = case.files().into_iter();
+            let files: Vec<_> = files
+                .map(|file| json!({ "name": file.path, "text": file.text }))
+                .collect();
+            json!({ "files": files, "settings": settings })
+        };
+        let responses = self.send(&cases.iter().map(request).collect::<Vec<_>>());
+        responses.iter().map(outcome).collect()
+    }
+
+    fn send(&self, requests: &[Value]) -> Vec<Value> {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(PARTIAL_NAME), PARTIAL_TEXT).unwrap();
+        let input = directory.path().join("requests");
+        let lines: Vec<_> = requests.iter().map(Value::to_string).collect();
+        fs::write(&input, lines.join("\n")).unwrap();
+        let output = Command::new(&self.program)
+            .arg("render-templates")
+            .env_clear()
+            .envs(VARIABLES)
+            .env("FC_PARTIALS", directory.path())
+            .stdin(File::open(input).unwrap())
+            .output()
+            .unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        let responses: Vec<Value> = text
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
+        if let Some(unanswered) = lines.get(responses.len()) {
+            panic!(
+                "Go stopped at {unanswered}: {:.500}",
+                String::from_utf8_lossy(&output.stderr)
+            );
+        }
+        responses
+    }
+}
+
+fn outcome(response: &Value) -> Outcome {
+    let field = |name: &str| response[name].as_str().map(str::to_owned);
+    let error = field("parse_error").map(Outcome::ParseError);
+    let error = error.or_else(|| field("error").map(Outcome::ExecutionError));
+    error.unwrap_or_else(|| Outcome::Text(field("text").unwrap()))
+}
