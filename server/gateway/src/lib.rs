@@ -1,4 +1,4 @@
-//! The embedded gateway: KrakenD configuration version 3 in, HTTP service out.
+//! The embedded gateway: KrakenD configuration (syntax version 3 or 4) in, HTTP service out.
 //!
 //! [`check`] and [`parse`] judge a document, [`Engine`] serves it, [`Server`] brings an engine onto a port, and
 //! [`Statistics`] count what happened, and [`secrets`] says what of a configuration is not for everybody. The crate knows
@@ -20,12 +20,13 @@ mod tls;
 pub use config::{
     AllowList, Backend, ClientIpRules, Encoding, Endpoint, Finding, Heard, MAX_DOCUMENT_BYTES,
     OutputEncoding, Report, ServiceConfig, Severity, Strictness, Summary, as_krakend_reads, check,
-    examine, examine_before_krakend, parse, parse_duration,
+    check_files, examine, examine_before_krakend, is_root_key, parse, parse_duration, parse_routes, unprotected,
 };
 pub use engine::{
     Answering, ApplyError, Body, BodyError, Engine, ExchangeError, GATEWAY_VERSION, Pool,
-    RouteTable, Sent,
+    RouteTable, Sent, gateway_version,
 };
+pub use krakend_document::Syntax;
 pub use layers::{LOG_TARGET, RevokeError};
 pub use server::{BindError, Drained, Handler, Incoming, Port, Server, TlsSettings, listen};
 pub use statistics::{

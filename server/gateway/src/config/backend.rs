@@ -27,10 +27,16 @@ pub fn read(
     let discovery = read_discovery(walk, object, inherited);
     let method = object.text("method");
     let method = method.map_or_else(|| endpoint.method.clone(), |method| method.to_uppercase());
-    if http::Method::from_bytes(method.as_bytes()).is_err() || method == "CONNECT" {
-        let message =
-            format!("{method:?} is not a valid backend method; use one such as GET or POST");
-        walk.strict("bad-method", object.near("method"), message);
+    let invalid = format!("{method:?} is not a valid backend method");
+    if method == "CONNECT" {
+        walk.strict(
+            "bad-method",
+            object.near("method"),
+            format!("{invalid}; use one such as GET or POST"),
+        );
+    } else if http::Method::from_bytes(method.as_bytes()).is_err() {
+        let message = format!("{invalid}, so every request fails; use one such as GET or POST");
+        walk.warn_at_value("bad-method", object.near("method"), message);
     }
     Backend {
         url_pattern: read_url_pattern(walk, object, endpoint, inherited),
@@ -80,7 +86,7 @@ fn read_discovery(
         let message = format!(
             "sd {sd:?} is unknown, so KrakenD treats it as \"static\"; did you mean {advice:?}?"
         );
-        walk.doubtful("unsupported-value", object.to("sd"), message);
+        walk.warn("unsupported-value", object.to("sd"), message);
         return None;
     }
     let own = object.strings("host");
@@ -118,14 +124,14 @@ fn read_url_pattern(
                 let message = format!(
                     "{{{name}}} in url_pattern {pattern} is a token claim, but the endpoint validates no token; add \"auth/validator\" to its extra_config"
                 );
-                walk.strict("unfilled-parameter", object.to("url_pattern"), message);
+                walk.warn_at_value("unfilled-parameter", object.to("url_pattern"), message);
             }
         } else if is_sequential(name) {
             if !proxy_sequential::fills(endpoint, name) {
                 let message = format!(
                     "nothing fills {{{name}}} in url_pattern {pattern}, so KrakenD sends the braces literally; name an earlier backend, and add \"proxy\": {{\"sequential\": true}} to the endpoint's extra_config"
                 );
-                walk.strict("unfilled-parameter", object.to("url_pattern"), message);
+                walk.warn_at_value("unfilled-parameter", object.to("url_pattern"), message);
             }
         } else if !known.contains(&name) {
             let message = format!(
@@ -139,7 +145,7 @@ fn read_url_pattern(
         let message = format!(
             "url_pattern {pattern} is not a valid URL path; encode spaces and special characters as %XX"
         );
-        walk.strict("bad-path", object.to("url_pattern"), message);
+        walk.warn_at_value("bad-path", object.to("url_pattern"), message);
     }
     pattern
 }

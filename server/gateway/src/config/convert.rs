@@ -110,7 +110,7 @@ impl Conversion<'_> {
                 "{name:?}: KrakenD reads {value} without a unit as nanoseconds; write \"{value}s\" if you mean seconds"
             );
             self.walk
-                .strict("wrong-type", self.pointer.clone(), message);
+                .warn_at_value("wrong-type", self.pointer.clone(), message);
         }
         Cow::Owned(format!("{nanoseconds}ns").into())
     }

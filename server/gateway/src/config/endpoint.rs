@@ -8,7 +8,7 @@ use super::model::{AllowList, Encoding, Endpoint, OutputEncoding};
 use super::paths::{Flaw, flaw};
 use super::service::Inherited;
 use super::walk::{Object, Walk};
-use super::{backend, extra};
+use super::{backend, extra, routes};
 use crate::layers::{Level, proxy};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
@@ -25,12 +25,19 @@ const ENCODINGS: [(&str, OutputEncoding); 7] = [
 const MAX_CONCURRENT_CALLS: i64 = 1_000;
 const RESERVED: [&str; 3] = ["__debug", "__echo", "__health"];
 
-/// Reads one endpoint. `None` when its path is reserved; the walk then holds the error.
+/// Reads one endpoint. `None` when its path is reserved, or KrakenD skips its method; the walk then holds the finding.
 pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Option<Endpoint> {
     walk.check_keys(object, &ENDPOINT);
     let extra = extra::read_inner(walk, object, Level::Endpoint);
-    let path = read_path(walk, object, inherited)?;
     let method = read_method(walk, object);
+    let is_routed = METHODS.contains(&method.as_str());
+    let path = read_path(walk, object)?;
+    match flaw(&path, inherited.parameters_anywhere) {
+        // The router never sees the path of a skipped endpoint.
+        Some(Flaw::Unroutable(_) | Flaw::Odd(_)) if !is_routed => {}
+        Some(flaw) => report_path(walk, object.near("endpoint"), &path, flaw),
+        None => {}
+    }
     let timeout = walk
         .duration(object, "timeout")
         .unwrap_or(inherited.timeout);
@@ -47,11 +54,13 @@ pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Opti
         input_headers: read_allow_list(object, "input_headers"),
         input_query_strings: read_allow_list(object, "input_query_strings"),
         backends: Vec::new(),
+        route: routes::route(&path, inherited.parameters_anywhere),
+        syntax: walk.syntax,
         endpoint: path,
         extra,
     };
     read_backends(walk, object, inherited, &mut endpoint);
-    Some(endpoint)
+    is_routed.then_some(endpoint)
 }
 
 fn read_concurrent_calls(walk: &mut Walk, object: &Object<'_>) -> usize {
@@ -66,12 +75,13 @@ fn read_concurrent_calls(walk: &mut Walk, object: &Object<'_>) -> usize {
     usize::try_from(calls.clamp(1, MAX_CONCURRENT_CALLS)).unwrap_or(1)
 }
 
-fn read_path(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Option<String> {
+fn read_path(walk: &mut Walk, object: &Object<'_>) -> Option<String> {
     let path = object.string("endpoint").unwrap_or_default();
     let pointer = object.near("endpoint");
     if path.is_empty() && object.map.get("endpoint").is_none_or(Value::is_string) {
-        let message = "the endpoint has no path; add \"endpoint\": \"/some/path\"";
-        walk.strict("missing-path", pointer.clone(), message);
+        let message =
+            "the endpoint has no path, so KrakenD serves it at /; add \"endpoint\": \"/some/path\"";
+        walk.warn_at_value("missing-path", pointer.clone(), message);
     }
     let path = format!("/{}", path.strip_prefix('/').unwrap_or(&path));
     if let Some(reserved) = path.split('/').find(|segment| RESERVED.contains(segment)) {
@@ -81,17 +91,16 @@ fn read_path(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Opt
         walk.error("reserved-path", pointer, message);
         return None;
     }
-    match flaw(&path, inherited.parameters_anywhere) {
-        None => {}
-        Some(Flaw::Refused(why)) => {
-            walk.error("bad-path", pointer, format!("the path {path} {why}"))
-        }
-        Some(Flaw::Odd(why)) => {
-            let message = format!("the path {path} {why}");
-            walk.doubtful("bad-path", pointer, message);
-        }
-    }
     Some(path)
+}
+
+fn report_path(walk: &mut Walk, pointer: String, path: &str, flaw: Flaw) {
+    let message = |why: String| format!("the path {path} {why}");
+    match flaw {
+        Flaw::Refused(why) => walk.error("bad-path", pointer, message(why)),
+        Flaw::Unroutable(why) => walk.doubtful("bad-path", pointer, message(why)),
+        Flaw::Odd(why) => walk.warn("bad-path", pointer, message(why)),
+    }
 }
 
 fn read_method(walk: &mut Walk, object: &Object<'_>) -> String {
@@ -99,10 +108,10 @@ fn read_method(walk: &mut Walk, object: &Object<'_>) -> String {
     let method = written.unwrap_or_else(|| "GET".to_owned()).to_uppercase();
     if !METHODS.contains(&method.as_str()) {
         let message = format!(
-            "{method:?} is not a valid endpoint method; use one of {}",
+            "{method:?} is not a valid endpoint method, so KrakenD skips this endpoint; use one of {}",
             METHODS.join(", ")
         );
-        walk.strict("bad-method", object.to("method"), message);
+        walk.warn_at_value("bad-method", object.to("method"), message);
     }
     method
 }
@@ -183,13 +192,16 @@ fn read_backends(
         walk.error("no-op-with-several-backends", object.to("backend"), message);
     }
     for inner in object.objects("backend") {
-        let backend = backend::read(walk, &inner, endpoint, inherited);
+        let scope = walk.scope.backend(&inner);
+        let backend = walk.within(scope, |walk| {
+            backend::read(walk, &inner, endpoint, inherited)
+        });
         let passes_through = endpoint.output_encoding == OutputEncoding::NoOp;
         let is_sequential = proxy::Options::of(endpoint).is_sequential;
         if backend.encoding == Encoding::NoOp && !passes_through && !is_sequential {
-            let message = "a no-op backend in an endpoint that is not no-op would always answer {}; \
+            let message = "a no-op backend in an endpoint that is not no-op always answers {}; \
                            set the endpoint's output_encoding to no-op, or the backend's encoding to json";
-            walk.strict("no-op-mismatch", inner.near("encoding"), message);
+            walk.warn_at_value("no-op-mismatch", inner.near("encoding"), message);
         }
         endpoint.backends.push(backend);
     }
@@ -199,7 +211,7 @@ fn read_backends(
             "all backends of {} {} are shadows, so KrakenD always answers 500; add a regular backend",
             endpoint.method, endpoint.endpoint
         );
-        walk.strict("no-backend", object.to("backend"), message);
+        walk.warn_at_value("no-backend", object.to("backend"), message);
     }
 }
 

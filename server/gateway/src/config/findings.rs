@@ -1,6 +1,6 @@
 //! Gathers what a walk finds: each place, as far as anybody reads them, and each kind with the number of its places.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use krakend_redact::{hide_in_text, placeholder};
 
@@ -26,6 +26,8 @@ struct Draft {
     code: &'static str,
     place: Place,
     message: String,
+    /// The identity of a dropped protection.
+    protection: Option<String>,
 }
 
 /// The findings of one severity.
@@ -42,6 +44,8 @@ struct Gathered {
 pub struct Findings {
     errors: Gathered,
     warnings: Gathered,
+    /// Not capped: a publication is refused for any new one, however many the fleet has already.
+    dropped_protections: Vec<Draft>,
 }
 
 impl Findings {
@@ -63,6 +67,7 @@ impl Findings {
             code,
             place,
             message: hide_in_text(&message, &mut |_| placeholder(None)),
+            protection: None,
         };
         let room = gathered.places.len() < MAX_FINDINGS;
         let kind = (code, subject);
@@ -85,6 +90,33 @@ impl Findings {
         }
     }
 
+    /// Adds a warning that the protection identified by `subject` has no effect.
+    pub fn add_dropped_protection(
+        &mut self,
+        code: &'static str,
+        place: Place,
+        subject: String,
+        message: &str,
+    ) {
+        self.dropped_protections.push(Draft {
+            severity: Severity::Warning,
+            code,
+            place,
+            message: hide_in_text(message, &mut |_| placeholder(None)),
+            protection: Some(subject),
+        });
+    }
+
+    pub fn has_errors(&self) -> bool {
+        !self.errors.places.is_empty()
+    }
+
+    /// The identities of all dropped protections.
+    pub fn into_dropped_protections(self) -> BTreeSet<String> {
+        let drafts = self.dropped_protections.into_iter();
+        drafts.filter_map(|draft| draft.protection).collect()
+    }
+
     /// Looks up all positions and sorts by them.
     pub fn report(self, text: &str) -> Report {
         // Errors first: a document full of warnings must not pass for their number.
@@ -94,6 +126,10 @@ impl Findings {
         let mut kinds = self.errors.kinds;
         kinds.extend(self.warnings.kinds);
         kinds.truncate(MAX_FINDINGS);
+        for draft in self.dropped_protections {
+            kinds.push((draft.clone(), 1));
+            places.push(draft);
+        }
         if kinds.is_empty() {
             return Report::default();
         }
@@ -108,6 +144,8 @@ impl Findings {
                 line: found.position.line,
                 column: found.position.column,
                 message: draft.message,
+                drops_protection: draft.protection.is_some(),
+                subject: draft.protection.unwrap_or_default(),
             }
         };
         let mut findings: Vec<Finding> = places.into_iter().map(finding).collect();

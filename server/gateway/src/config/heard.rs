@@ -20,6 +20,9 @@ const FATAL_AT_START: [&str; 5] = [
     "bad-port",
 ];
 
+/// Broken scripts and files, which KrakenD's check does not look at. A lenient check uses these codes for no other errors.
+const FATAL_AT_RUN_TIME: [&str; 2] = ["bad-option", "bad-file"];
+
 /// A KrakenD's answer to a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
@@ -35,7 +38,9 @@ impl Report {
     pub fn with_word(mut self, document: &[u8], heard: &Heard) -> Self {
         let Some(refusal) = &heard.refusal else {
             self.each(|finding| {
-                if finding.severity == Severity::Error && !FATAL_AT_START.contains(&finding.code) {
+                let is_fatal = FATAL_AT_START.contains(&finding.code)
+                    || FATAL_AT_RUN_TIME.contains(&finding.code);
+                if finding.severity == Severity::Error && !is_fatal {
                     finding.severity = Severity::Warning;
                     finding.message = format!("{} ({} accepts it)", finding.message, heard.by);
                 }
@@ -69,6 +74,8 @@ impl Report {
                     line: found.position.line,
                     column: found.position.column,
                     message: told,
+                    drops_protection: false,
+                    subject: String::new(),
                 });
             }
         }
@@ -87,6 +94,8 @@ impl Report {
             message: format!(
                 "{why}, so only the built-in check ran; a gateway may still refuse this version and keep its current one"
             ),
+drops_protection: false,
+subject: String::new(),
         });
         self
     }

@@ -61,7 +61,17 @@ impl Walk {
         self.push((Severity::Warning, code), pointer, true, message.into());
     }
 
-    /// A mistake that a real KrakenD shrugs off: an error where the embedded engine is meant.
+    /// A warning that points at the value instead of the key.
+    pub fn warn_at_value(
+        &mut self,
+        code: &'static str,
+        pointer: String,
+        message: impl Into<Message>,
+    ) {
+        self.push((Severity::Warning, code), pointer, false, message.into());
+    }
+
+    /// A mistake that KrakenD's check passes and the embedded engine cannot serve: an error where that engine is meant.
     pub fn strict(&mut self, code: &'static str, pointer: String, message: impl Into<Message>) {
         self.push((self.severity(), code), pointer, false, message.into());
     }

@@ -99,7 +99,8 @@ pub static SERVICE: Level = Level {
         key("max_header_bytes", Number, Full),
         key("idle_timeout", Duration, Full),
         key("async_agent", Objects(&AGENT), Lacking),
-        key("plugin", Object(&PLUGIN), Lacking),
+        // Loading a plugin does nothing until a `plugin/*` namespace uses it, and those are refused.
+        key("plugin", Object(&PLUGIN), Tunes),
         key("debug_endpoint", Flag, Full),
         key("echo_endpoint", Flag, Full),
         key("use_h2c", Flag, Full),

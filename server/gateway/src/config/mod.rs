@@ -1,4 +1,4 @@
-//! KrakenD configuration version 3: parsing and linting.
+//! KrakenD configuration, syntax versions 3 and 4: parsing and linting.
 
 mod backend;
 mod client_ip;
@@ -6,6 +6,7 @@ mod convert;
 mod duration;
 mod endpoint;
 mod extra;
+mod files;
 mod findings;
 mod heard;
 mod judge;
@@ -16,7 +17,10 @@ mod nearest;
 mod old_names;
 mod paths;
 mod positions;
+mod protections;
 mod report;
+mod router;
+mod routes;
 mod service;
 mod source;
 mod transport;
@@ -26,14 +30,15 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use namespaces::short_namespace;
 pub(crate) use nearest::did_you_mean;
-pub(crate) use paths::{Piece, UrlPattern, placeholder, shape};
+pub(crate) use paths::{Piece, UrlPattern, placeholder};
+pub(crate) use routes::{MAX_PARAMETERS, parameter_count};
 pub(crate) use transport::{ClientTls, Transport};
 
 pub use client_ip::ClientIpRules;
 pub use convert::as_krakend_reads;
 pub use duration::{nanoseconds, parse_duration};
+pub use files::check_files;
 pub use heard::Heard;
 pub use model::{
     AllowList, Backend, Discovery, Encoding, Endpoint, Extra, OutputEncoding, RouterOptions,
@@ -42,9 +47,17 @@ pub use model::{
 pub use report::{Finding, Report, Severity, Strictness, Summary};
 pub use source::MAX_DOCUMENT_BYTES;
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
+use crate::engine::RouteTable;
 use walk::Walk;
+
+/// Whether KrakenD reads this key at the top level of a document.
+pub fn is_root_key(name: &str) -> bool {
+    levels::SERVICE.key(name).is_some()
+}
 
 /// Everything wrong or remarkable in a document. Never fails: what cannot be read is a finding too.
 pub fn check(document: &[u8], strictness: Strictness) -> Report {
@@ -79,6 +92,23 @@ pub fn parse(document: &[u8], strictness: Strictness) -> Result<(ServiceConfig, 
     }
 }
 
+/// The routes of a document that a real KrakenD serves, even if [`parse`] finds errors in it. `None` if it is not JSON, or has
+/// an unknown syntax version.
+pub fn parse_routes(document: &[u8]) -> Option<RouteTable> {
+    let (_, value) = source::read(document).ok()?;
+    let config = read_value(&mut Walk::new(Strictness::Lenient), &value)?;
+    Some(RouteTable::new(&config))
+}
+
+/// The [`Finding::subject`] of every protection in a document that has no effect.
+pub fn unprotected(document: &[u8]) -> BTreeSet<String> {
+    let mut walk = Walk::new(Strictness::Lenient);
+    if let Ok((_, value)) = source::read(document) {
+        read_value(&mut walk, &value);
+    }
+    walk.findings.into_dropped_protections()
+}
+
 /// What there is to a document: no value without JSON, no configuration without a version that is read here.
 fn look(document: &[u8], strictness: Strictness) -> (Option<ServiceConfig>, Report, Option<Value>) {
     let (text, value) = match source::read(document) {
@@ -99,6 +129,7 @@ fn read_value(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
         return None;
     }
     let value = convert::converted(walk, value);
+    unfilled::check_env_actions(walk, &value, &mut String::new());
     service::read(walk, &value)
 }
 

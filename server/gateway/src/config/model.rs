@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use krakend_document::Syntax;
 use serde_json::Value;
 
 use super::client_ip::ClientIpRules;
@@ -11,6 +12,8 @@ use super::transport::Transport;
 /// One parsed document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceConfig {
+    /// The document's `version`, which decides whether the engine behaves as KrakenD 2.13 or 3.0.
+    pub syntax: Syntax,
     /// The document's `name`, empty when it has none.
     pub name: String,
     /// TCP port of the gateway; 8080 when the document has none.
@@ -27,7 +30,7 @@ pub struct ServiceConfig {
     pub transport: Transport,
     pub router: RouterOptions,
     pub extra: Extra,
-    /// In the document's order.
+    /// In the document's order, without those that KrakenD skips because of their method.
     pub endpoints: Vec<Endpoint>,
     /// What the embedded engine cannot do with this document. Empty for one that was parsed strictly.
     pub unsupported: Vec<String>,
@@ -104,6 +107,10 @@ impl Extra {
 pub struct Endpoint {
     /// The configured pattern, such as `/users/{id}`.
     pub endpoint: String,
+    /// The path that requests are matched against, in the syntax of the route table.
+    pub route: String,
+    /// The document's syntax version.
+    pub syntax: Syntax,
     /// Upper case.
     pub method: String,
     pub timeout: Duration,

@@ -3,106 +3,13 @@
 //! KrakenD ignores a namespace that it does not know: a token check whose name is misspelt checks nothing, and nobody is told.
 //! So a name that is close to a known one is named, and nobody is advised to leave out what protects.
 
-use super::old_names;
-use super::walk::{Object, Walk, is_comment};
+use std::sync::LazyLock;
 
-/// Short names with the long ones that KrakenD takes as well. Mind the mix of `github.com` and `github_com`.
-static ALIASES: [(&str, &str); 34] = [
-    (
-        "plugin/http-server",
-        "github_com/devopsfaith/krakend/transport/http/server/handler",
-    ),
-    (
-        "plugin/http-client",
-        "github.com/devopsfaith/krakend/transport/http/client/executor",
-    ),
-    (
-        "plugin/req-resp-modifier",
-        "github.com/devopsfaith/krakend/proxy/plugin",
-    ),
-    ("proxy", "github.com/devopsfaith/krakend/proxy"),
-    ("router", "github_com/luraproject/lura/router/gin"),
-    ("qos/http-cache", "github.com/devopsfaith/krakend-httpcache"),
-    (
-        "qos/circuit-breaker",
-        "github.com/devopsfaith/krakend-circuitbreaker/gobreaker",
-    ),
-    (
-        "auth/client-credentials",
-        "github.com/devopsfaith/krakend-oauth2-clientcredentials",
-    ),
-    (
-        "auth/validator",
-        "github.com/devopsfaith/krakend-jose/validator",
-    ),
-    ("auth/signer", "github.com/devopsfaith/krakend-jose/signer"),
-    ("auth/revoker", "github_com/devopsfaith/bloomfilter"),
-    (
-        "security/bot-detector",
-        "github_com/devopsfaith/krakend-botdetector",
-    ),
-    ("security/http", "github_com/devopsfaith/krakend-httpsecure"),
-    ("security/cors", "github_com/devopsfaith/krakend-cors"),
-    ("validation/cel", "github.com/devopsfaith/krakend-cel"),
-    (
-        "validation/json-schema",
-        "github.com/devopsfaith/krakend-jsonschema",
-    ),
-    ("async/amqp", "github.com/devopsfaith/krakend-amqp/agent"),
-    (
-        "backend/amqp/consumer",
-        "github.com/devopsfaith/krakend-amqp/consume",
-    ),
-    (
-        "backend/amqp/producer",
-        "github.com/devopsfaith/krakend-amqp/produce",
-    ),
-    ("backend/lambda", "github.com/devopsfaith/krakend-lambda"),
-    (
-        "backend/pubsub/publisher",
-        "github.com/devopsfaith/krakend-pubsub/publisher",
-    ),
-    (
-        "backend/pubsub/subscriber",
-        "github.com/devopsfaith/krakend-pubsub/subscriber",
-    ),
-    (
-        "backend/graphql",
-        "github.com/devopsfaith/krakend/transport/http/client/graphql",
-    ),
-    ("backend/http", "github.com/devopsfaith/krakend/http"),
-    ("telemetry/gelf", "github_com/devopsfaith/krakend-gelf"),
-    (
-        "telemetry/logging",
-        "github_com/devopsfaith/krakend-gologging",
-    ),
-    (
-        "telemetry/logstash",
-        "github_com/devopsfaith/krakend-logstash",
-    ),
-    (
-        "telemetry/metrics",
-        "github_com/devopsfaith/krakend-metrics",
-    ),
-    ("telemetry/influx", "github_com/letgoapp/krakend-influx"),
-    (
-        "telemetry/opencensus",
-        "github_com/devopsfaith/krakend-opencensus",
-    ),
-    (
-        "modifier/lua-endpoint",
-        "github.com/devopsfaith/krakend-lua/router",
-    ),
-    (
-        "modifier/lua-proxy",
-        "github.com/devopsfaith/krakend-lua/proxy",
-    ),
-    (
-        "modifier/lua-backend",
-        "github.com/devopsfaith/krakend-lua/proxy/backend",
-    ),
-    ("modifier/martian", "github.com/devopsfaith/krakend-martian"),
-];
+use krakend_document::{ALIASES, Syntax, is_protecting, short_namespace};
+
+use super::nearest::did_you_mean;
+use super::walk::{Object, Walk, is_comment, is_inert};
+use super::{old_names, protections};
 
 /// Those of the community edition that have one name only, and two that every edition takes as documentation.
 static WITHOUT_ALIAS: [&str; 9] = [
@@ -117,18 +24,28 @@ static WITHOUT_ALIAS: [&str; 9] = [
     "documentation/postman",
 ];
 
-/// The one level at which KrakenD looks for them.
-static ONLY_IN: [(&str, &str); 11] = [
+/// The levels at which KrakenD reads a namespace, by the beginning of its name. The first match counts.
+static LEVELS: [(&str, &str); 21] = [
+    ("async/", "an async agent"),
     ("auth/client-credentials", "a backend"),
-    ("auth/signer", "an endpoint"),
-    ("backend/http", "a backend"),
-    ("backend/http/client", "a backend"),
-    ("modifier/lua-backend", "a backend"),
-    ("modifier/martian", "a backend"),
-    ("qos/circuit-breaker", "a backend"),
-    ("qos/http-cache", "a backend"),
-    ("qos/ratelimit/proxy", "a backend"),
+    ("auth/revoker", "the service"),
+    ("auth/", "an endpoint"),
+    ("backend/", "a backend"),
+    ("modifier/lua-endpoint", "the service or an endpoint"),
+    ("modifier/lua-proxy", "an endpoint"),
+    ("modifier/", "a backend"),
+    ("plugin/http-client", "a backend"),
+    ("plugin/http-server", "the service"),
+    ("plugin/", "an endpoint or a backend"),
+    ("proxy", "an endpoint or a backend"),
     ("qos/ratelimit/router", "an endpoint"),
+    ("qos/ratelimit/service", "the service"),
+    ("qos/", "a backend"),
+    ("router", "the service"),
+    ("security/bot-detector", "the service or an endpoint"),
+    ("security/cors", "the service"),
+    ("security/http", "the service"),
+    ("validation/cel", "an endpoint or a backend"),
     ("validation/json-schema", "an endpoint"),
 ];
 
@@ -181,91 +98,140 @@ static ENTERPRISE: [&str; 45] = [
     "github.com/devopsfaith/krakend-websocket",
 ];
 
-/// What begins so decides who gets in, or how much.
-const GUARDS: [&str; 7] = [
-    "auth/",
-    "security/",
-    "qos/",
-    "validation/",
-    "governance/",
-    "plugin/",
-    "modifier/lua",
-];
-
 /// Those of the Enterprise edition without which clients get the same answers.
-const TUNES: [&str; 2] = ["generator/", "telemetry/"];
-
-/// Of these, what only tells browsers what to do: without it nobody gets more than before.
-const FOR_BROWSERS: [&str; 2] = ["security/cors", "security/http"];
-
-/// Limits have one place; anywhere else KrakenD passes them over.
-const PLACES: [(&str, &str); 4] = [
-    ("qos/ratelimit/service", "the service"),
-    ("qos/ratelimit/router", "an endpoint"),
-    ("qos/ratelimit/proxy", "a backend"),
-    ("qos/circuit-breaker", "a backend"),
+const TUNES: [&str; 5] = [
+    "generator/",
+    "telemetry/",
+    "redis",
+    "github_com/devopsfaith/krakend-swagger",
+    "github_com/devopsfaith/krakend-instana",
 ];
 
-/// The short name of a namespace's long one.
-pub fn short_namespace(name: &str) -> &str {
-    let alias = ALIASES.iter().find(|(_, long)| *long == name);
-    alias.map_or(name, |(short, _)| *short)
-}
+/// In a protecting family, but no client gets more without them: two instruct browsers, and one is a cache.
+const HARMLESS: [&str; 3] = ["security/cors", "security/http", "qos/http-cache"];
+
+/// Limits, which have a finding code of their own when they are misplaced.
+const LIMITS: [&str; 4] = [
+    "qos/ratelimit/service",
+    "qos/ratelimit/router",
+    "qos/ratelimit/proxy",
+    "qos/circuit-breaker",
+];
+
+/// The short and long names of all protections.
+static PROTECTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let names = known_names().chain(ALIASES.iter().map(|(_, long)| *long));
+    names
+        .filter(|name| is_protection(short_namespace(name)))
+        .collect()
+});
 
 fn is_community(short: &str) -> bool {
     ALIASES.iter().any(|(known, _)| *known == short) || WITHOUT_ALIAS.contains(&short)
 }
 
-fn guards(short: &str) -> bool {
-    GUARDS.iter().any(|prefix| short.starts_with(prefix))
+/// Whether any edition of KrakenD has a namespace with this short name.
+pub fn is_known(short: &str) -> bool {
+    is_community(short) || ENTERPRISE.contains(&short)
+}
+
+/// Whether ignoring the namespace with this short name drops a protection.
+pub fn is_protection(short: &str) -> bool {
+    is_protecting(short) && !HARMLESS.contains(&short)
 }
 
 /// What it means that KrakenD ignores a namespace that was meant as `short`.
 fn loss(short: &str) -> &'static str {
     match short {
+        "qos/http-cache" => "nothing is cached",
         _ if short.starts_with("qos/") => "nothing is limited",
-        _ if guards(short) => "nothing is checked",
+        _ if is_protecting(short) => "nothing is checked",
         _ => "it has no effect",
     }
 }
 
-/// Judges one namespace of a level's `extra_config`.
+/// Warns that a namespace which was meant as `meant` is ignored.
+fn ignored(walk: &mut Walk, code: &'static str, pointer: String, meant: &str, message: String) {
+    if is_protection(short_namespace(meant)) {
+        walk.unprotected(code, pointer, &message);
+    } else {
+        walk.warn(code, pointer, message);
+    }
+}
+
+/// The levels at which KrakenD reads a namespace, if `level` is not among them.
+fn other_levels(short: &str, level: &str) -> Option<&'static str> {
+    let (_, levels) = LEVELS
+        .iter()
+        .find(|(prefix, _)| short.starts_with(prefix))?;
+    let is_listed = is_community(short) || LIMITS.contains(&short);
+    (is_listed && !levels.contains(level)).then_some(*levels)
+}
+
+/// Whether the engine or KrakenD would read the namespace `name` at `level`.
+pub fn is_read_at(extra: &Object<'_>, name: &str, level: &str) -> bool {
+    let short = short_namespace(name);
+    !is_overridden(extra, name) && other_levels(short, level).is_none()
+}
+
+/// Whether `name` is a long name whose short one is there too. KrakenD 2.13 then uses the short one.
+pub fn is_overridden(extra: &Object<'_>, name: &str) -> bool {
+    let short = short_namespace(name);
+    short != name && extra.map.contains_key(short)
+}
+
+/// Warns of a long name that its short one overrides, or that KrakenD 3.0 does not know.
+pub fn check_long_name(walk: &mut Walk, extra: &Object<'_>, name: &str) {
+    let short = short_namespace(name);
+    if is_overridden(extra, name) {
+        let message = format!(
+            "KrakenD ignores {name:?} because {short:?} is there too; merge both into {short:?}"
+        );
+        if extra.map.get(name) == extra.map.get(short) {
+            walk.warn("ignored-key", extra.to(name), message);
+        } else {
+            ignored(walk, "ignored-key", extra.to(name), short, message);
+        }
+    } else if short != name && walk.syntax == Syntax::V4 {
+        let message = format!(
+            "{name:?} is the long name of {short:?}: nodes apply it, but a KrakenD 3.0 run without a node would ignore it; `krakend-cluster-manager config migrate` rewrites it"
+        );
+        walk.warn("long-namespace", extra.to(name), message);
+    }
+}
+
+/// Judges a namespace that the engine does not have at this level.
 pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
     if is_comment(name) {
         return;
     }
     let pointer = extra.to(name);
     let short = short_namespace(name);
-    let is_known = is_community(short) || ENTERPRISE.contains(&short) && !walk.is_lenient();
-    let elsewhere = PLACES.iter().find(|it| it.0 == short && it.1 != level);
-    if is_known && short.starts_with("telemetry/") {
+    let is_named = is_community(short) || ENTERPRISE.contains(&short) && !walk.is_lenient();
+    if is_named && short.starts_with("telemetry/") {
         let message = format!(
             "the embedded gateway does not support {name:?} in {level} and sends nothing there; requests are still served"
         );
         walk.aside("no-telemetry", pointer, message);
-    } else if let Some((_, place)) = elsewhere.filter(|_| is_known) {
+    } else if short.starts_with("documentation/") {
+        let message = format!("{name:?} only documents the API, and has no effect on requests");
+        walk.aside("ignored-key", pointer, message);
+    } else if let Some(levels) = other_levels(short, level) {
+        let code = if LIMITS.contains(&short) {
+            "misplaced-namespace"
+        } else {
+            "ignored-key"
+        };
         let message = format!(
-            "KrakenD ignores the namespace {name:?} of {level}, so nothing is limited there; move it to {place}"
+            "KrakenD ignores the namespace {name:?} of {level}, so {} there; move it to {levels}",
+            loss(short)
         );
-        walk.aside("misplaced-namespace", pointer, message);
+        ignored(walk, code, pointer, short, message);
     } else if is_community(short) {
-        check_options(walk, extra, name, short);
-        let place = ONLY_IN.iter().find(|(known, _)| *known == short);
-        if let Some((_, place)) = place.filter(|(_, place)| *place != level) {
-            let message = format!(
-                "KrakenD reads the namespace {name:?} only in {place}: in {level}, {}",
-                loss(short)
-            );
-            return walk.warn("ignored-key", pointer, message);
-        }
-        let advice = match guards(short) {
-            _ if short.starts_with("plugin/") => {
-                "it names a Go plugin, which only KrakenD loads: run this fleet on KrakenD (nodes use it once it is installed)"
-            }
-            true => {
-                "run this fleet on KrakenD (nodes use it once it is installed): without this namespace, requests that it blocks would get through"
-            }
-            false => "remove it, or run this fleet on KrakenD (nodes use it once it is installed)",
+        let advice = if short.starts_with("plugin/") {
+            "it names a Go plugin, which only KrakenD loads: run this fleet on KrakenD (nodes use it once it is installed)"
+        } else {
+            "remove it, or run this fleet on KrakenD (nodes use it once it is installed)"
         };
         let message = format!(
             "the namespace {name:?} of {level} is not supported by the embedded gateway; {advice}"
@@ -276,26 +242,24 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
             "the namespace {name:?} of {level} is a feature of the Enterprise edition of KrakenD: other gateways ignore it, and {}",
             loss(short)
         );
-        match TUNES.iter().any(|known| short.starts_with(known)) {
-            true => walk.warn("enterprise-namespace", pointer, message),
-            false => {
-                let message = format!("{message}; run this fleet on KrakenD Enterprise");
-                walk.doubtful("enterprise-namespace", pointer, message)
-            }
+        if TUNES.iter().any(|known| short.starts_with(known)) {
+            walk.warn("enterprise-namespace", pointer, message);
+        } else {
+            let message = format!("{message}; run this fleet on KrakenD Enterprise");
+            walk.doubtful("enterprise-namespace", pointer, message);
         }
     } else {
-        // One of nobody's is a plugin's, which the engine does not have. The others KrakenD ignores, and so does the engine, unless
-        // requests would pass that were meant to be stopped.
         let meant = meant(walk, name);
-        let is_plugin = meant.is_none() && relatives(name).is_empty();
-        let meant = meant.unwrap_or(short);
-        let protects = guards(meant) && !FOR_BROWSERS.contains(&meant);
-        let message = unknown(walk, name, level);
-        match is_plugin || protects {
-            true => walk.doubtful("unknown-namespace", pointer, message),
-            false => walk.warn("unknown-namespace", pointer, message),
-        }
+        let message = unknown(name, meant, level);
+        ignored(
+            walk,
+            "unknown-namespace",
+            pointer,
+            meant.unwrap_or(name),
+            message,
+        );
     }
+    protections::check_nested(walk, "unknown-namespace", extra, name);
 }
 
 /// Warns of a namespace that the engine has and KrakenD CE ignores. Every fleet hears of it, because a fleet can change its engine.
@@ -309,23 +273,32 @@ pub fn check_edition(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &st
     }
 }
 
-/// Options with names of version 2 are ignored like namespaces that do not exist.
-pub fn check_options(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) {
+/// Warns of options with their names of version 2, which KrakenD ignores. Returns the pointers of those options.
+pub fn check_options(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) -> Vec<String> {
     let Some(options) = extra.object(name) else {
-        return;
+        return Vec::new();
     };
-    for option in options.map.keys() {
-        if let Some(present) = old_names::of_option(short, option) {
-            let message = format!(
-                "{option:?} in {name:?} was renamed to {present:?} in version 3; KrakenD ignores the old name"
-            );
-            walk.strict_key("unknown-option", options.to(option), message);
+    let mut reported = Vec::new();
+    for (option, value) in options.map {
+        let Some(present) = old_names::of_option(short, option) else {
+            continue;
+        };
+        let message = format!(
+            "{option:?} in {name:?} was renamed to {present:?} in version 3; KrakenD ignores the old name"
+        );
+        let is_lost = !is_inert(value) && options.map.get(present) != Some(value);
+        if is_lost && old_names::is_restricting(present) {
+            walk.unprotected("unknown-option", options.to(option), &message);
+        } else {
+            walk.warn("unknown-option", options.to(option), message);
         }
+        reported.push(options.to(option));
     }
+    reported
 }
 
-fn unknown(walk: &mut Walk, name: &str, level: &str) -> String {
-    if let Some(short) = meant(walk, name) {
+fn unknown(name: &str, meant: Option<&str>, level: &str) -> String {
+    if let Some(short) = meant {
         return format!(
             "KrakenD ignores the namespace {name:?} of {level}, so {}; did you mean {short:?}?",
             loss(short)
@@ -367,9 +340,14 @@ fn meant(walk: &mut Walk, name: &str) -> Option<&'static str> {
     }
     let long = ALIASES.iter().map(|(_, long)| *long);
     let near = walk.did_you_mean(("namespaces", name), known_names().chain(long));
+    // However many unknown names a document has, a misspelt protection must still be found.
+    let near = near.or_else(|| {
+        let protections = PROTECTIONS.iter().copied();
+        walk.is_out_of_advice()
+            .then(|| did_you_mean(name, protections))?
+    });
     if let Some(near) = near {
-        let short = ALIASES.iter().find(|(_, long)| *long == near);
-        return Some(short.map_or(near, |(short, _)| *short));
+        return Some(short_namespace(near));
     }
     // The right name in the wrong family, such as `server/cors`.
     let (_, last) = name.rsplit_once('/')?;
@@ -384,17 +362,32 @@ fn known_names() -> impl Iterator<Item = &'static str> {
     short.chain(others.filter(|name| !name.starts_with("github")))
 }
 
-/// A namespace that stands beside `extra_config` instead of in it.
-pub fn misplaced(name: &str, level: &str) -> Option<String> {
+/// Warns if the unknown key `name` is a namespace, or a misspelt one, that stands beside `extra_config` instead of in it.
+/// Returns whether it is.
+pub fn check_beside(walk: &mut Walk, object: &Object<'_>, name: &str, level: &str) -> bool {
+    if !name.contains('/') {
+        return false;
+    }
     let short = short_namespace(name);
-    let is_one =
-        name.contains('/') && (is_community(short) || ENTERPRISE.contains(&short) || guards(short));
-    is_one.then(|| {
-        format!(
-            "{name:?} belongs in the \"extra_config\" of {level}: here KrakenD ignores it, and {}",
-            loss(short)
-        )
-    })
+    let meant = if is_known(short) {
+        Some(short)
+    } else {
+        meant(walk, name)
+    };
+    let Some(meant) = meant.or(is_protecting(short).then_some(short)) else {
+        return false;
+    };
+    let spelling = if meant == short {
+        String::new()
+    } else {
+        format!("; did you mean {meant:?}?")
+    };
+    let message = format!(
+        "{name:?} belongs in the \"extra_config\" of {level}: here KrakenD ignores it, and {}{spelling}",
+        loss(meant)
+    );
+    ignored(walk, "unknown-key", object.to(name), meant, message);
+    true
 }
 
 #[cfg(test)]
@@ -414,9 +407,9 @@ mod tests {
         let long = ALIASES.iter().map(|(_, long)| *long);
         for name in ALIASES.iter().map(|(short, _)| *short).chain(long) {
             let told = told(name, Strictness::Lenient);
-            assert!(!told.contains("-namespace]"), "{told}");
+            assert!(!told.contains("[unknown-namespace]"), "{told}");
         }
-        for name in ENTERPRISE {
+        for name in ENTERPRISE.iter().filter(|name| !LIMITS.contains(name)) {
             let told = told(name, Strictness::Lenient);
             assert!(told.contains("of the Enterprise edition"), "{told}");
         }
@@ -431,7 +424,7 @@ mod tests {
             "auth/validator",
             "qos/ratelimit/router",
         ];
-        let long = ALIASES.iter().filter(|(short, _)| guards(short));
+        let long = ALIASES.iter().filter(|(short, _)| is_protecting(short));
         let names = names.into_iter().chain(long.map(|(_, long)| *long));
         for name in names {
             for name in [

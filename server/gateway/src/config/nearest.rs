@@ -6,7 +6,9 @@ pub fn did_you_mean<'k>(written: &str, known: impl Iterator<Item = &'k str>) -> 
     let written: String = written.to_lowercase().chars().take(96).collect();
     // Long names differ in their last few letters: these must not count as slips.
     let near = |name: &str| 1 + (name.len() / 5).min(2);
+    let length = written.chars().count();
     known
+        .filter(|name| name.len().abs_diff(length) <= near(name))
         .map(|name| (strsim::levenshtein(&written, name), name))
         .filter(|(distance, name)| *distance <= near(name))
         .min_by_key(|(distance, _)| *distance)

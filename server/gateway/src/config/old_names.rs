@@ -57,6 +57,14 @@ pub fn of_option(namespace: &str, name: &str) -> Option<&'static str> {
     OPTIONS.iter().find(is_it).map(|(_, _, present)| *present)
 }
 
+/// Whether more gets through if the option with this present name is ignored.
+pub fn is_restricting(present: &str) -> bool {
+    !matches!(
+        present,
+        "allow" | "cache_size" | "hash_name" | "jwk_url" | "log_status_change"
+    )
+}
+
 /// What a namespace is called now.
 pub fn of_namespace(name: &str) -> Option<&'static str> {
     let known = NAMESPACES.iter().find(|(old, _)| *old == name)?;

@@ -2,6 +2,8 @@
 
 use http::uri::PathAndQuery;
 
+use super::routes::MAX_PARAMETERS;
+
 /// The names of an endpoint's parameters, as KrakenD finds them: whole segments, or `anywhere` with `disable_rest`.
 pub fn parameters(path: &str, anywhere: bool) -> Vec<&str> {
     path.match_indices('{')
@@ -37,6 +39,8 @@ pub fn routed(path: &str, parameters: &[&str]) -> String {
 pub enum Flaw {
     /// KrakenD does not start with it.
     Refused(String),
+    /// The router of KrakenD CE panics on it, or the engine cannot route it. Other editions may serve it.
+    Unroutable(String),
     /// KrakenD takes it, and may do something else than was meant.
     Odd(String),
 }
@@ -51,10 +55,13 @@ pub fn flaw(path: &str, anywhere: bool) -> Option<Flaw> {
     }
     let mut names = parameters(path, anywhere);
     let segments = path.split('/').skip(1);
-    if let Some(flaw) = segments
+    let first = segments
         .filter_map(|it| segment_flaw(it, &names, anywhere))
-        .next()
-    {
+        .next();
+    if matches!(first, Some(Flaw::Refused(_))) {
+        return first;
+    }
+    if let Some(flaw) = unroutable(&routed(path, &names), first.is_some()).or(first) {
         return Some(flaw);
     }
     let count = names.len();
@@ -72,12 +79,25 @@ pub fn flaw(path: &str, anywhere: bool) -> Option<Flaw> {
     })
 }
 
+/// Why a path, as KrakenD gives it to its router, cannot be routed. Without an odd segment, every colon in it belongs to a
+/// well-formed `{parameter}`.
+fn unroutable(route: &str, has_odd_segment: bool) -> Option<Flaw> {
+    let is_invalid = |segment: &str| segment.ends_with(':') || segment.matches(':').count() > 1;
+    let why = if route.ends_with('*') {
+        "ends in a wildcard, which needs the Enterprise edition of KrakenD: other editions exit at startup".to_owned()
+    } else if has_odd_segment && route.contains("\\:") {
+        "has an escaped colon, which the embedded gateway cannot route; remove it".to_owned()
+    } else if has_odd_segment && route.split('/').any(is_invalid) {
+        "has a parameter without a name, or two in one segment (a colon begins one too), so KrakenD exits at startup; write parameters as /{name}".to_owned()
+    } else if route.matches(':').count() > MAX_PARAMETERS {
+        format!("has more parameters than the embedded gateway's limit of {MAX_PARAMETERS}")
+    } else {
+        return None;
+    };
+    Some(Flaw::Unroutable(why))
+}
+
 fn segment_flaw(segment: &str, names: &[&str], anywhere: bool) -> Option<Flaw> {
-    if segment.ends_with('*') {
-        return Some(Flaw::Odd(
-            "ends in a wildcard, which needs the Enterprise edition of KrakenD: other editions exit at startup".to_owned(),
-        ));
-    }
     let Some(open) = segment.find('{') else {
         return segment.contains([':', '}']).then(|| {
             Flaw::Odd(format!(
@@ -107,20 +127,6 @@ fn segment_flaw(segment: &str, names: &[&str], anywhere: bool) -> Option<Flaw> {
             "has {rest:?} after a parameter, which KrakenD's router reads as part of the parameter's name; let the parameter end the segment"
         ))),
     }
-}
-
-/// The path with its parameters' names taken out: equal for paths that answer the same requests.
-pub fn shape(path: &str) -> String {
-    path.split('/')
-        .map(|segment| {
-            if segment.starts_with('{') && segment.ends_with('}') {
-                "{}"
-            } else {
-                segment
-            }
-        })
-        .collect::<Vec<_>>()
-        .join("/")
 }
 
 /// Parameters that KrakenD fills from an earlier backend's answer or a token.
@@ -357,15 +363,14 @@ mod tests {
         let refused = |path, anywhere| matches!(flaw(path, anywhere), Some(Flaw::Refused(_)));
         let odd = |path, anywhere| matches!(flaw(path, anywhere), Some(Flaw::Odd(_)));
         assert!(refused("/a/*b", false) && refused("/a/{x}-{y}", true));
-        for path in [
-            "/t/{a}/*",
-            "/a/:id",
-            "/a/{x}/{x}",
-            "/a/{x}.json",
-            "/a?b",
-            "/a/{b c}",
-        ] {
+        for path in ["/a/:id", "/a/{x}/{x}", "/a/{x}.json", "/a?b", "/a/{b c}"] {
             assert!(odd(path, false) && odd(path, true), "{path}");
+        }
+        for path in ["/t/{a}/*", "/:a/b*", "/a/:", "/a/{b}:c"] {
+            assert!(
+                matches!(flaw(path, false), Some(Flaw::Unroutable(_))),
+                "{path}"
+            );
         }
         assert!(odd("/file.{ext}", false));
         assert_eq!(flaw("/file.{ext}", true), None);

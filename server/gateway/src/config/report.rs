@@ -36,6 +36,10 @@ pub struct Finding {
     pub column: usize,
     /// What is wrong, where, and what to do.
     pub message: String,
+    /// Whether a protection that the author wrote has no effect. Such a finding is a warning under both strictnesses.
+    pub drops_protection: bool,
+    /// Identifies a dropped protection across versions of a document, as [`crate::unprotected`] does. Empty for other findings.
+    pub subject: String,
 }
 
 impl fmt::Display for Finding {
@@ -74,9 +78,9 @@ impl fmt::Display for Summary {
 /// Everything found in one document, in the document's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Report {
-    /// Sorted by line and column; at most 200, errors before warnings.
+    /// Sorted by line and column; every dropped protection, and at most 200 others, errors before warnings.
     pub findings: Vec<Finding>,
-    /// Each kind of finding once, with the number of its places and the first of them.
+    /// Each kind of finding once, with the number of its places and the first of them. Dropped protections are listed one by one.
     pub summary: Vec<Summary>,
 }
 

@@ -1,19 +1,21 @@
 //! The document's top level.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use krakend_document::Syntax;
 use serde_json::Value;
 
 use super::convert::whole_number;
 use super::duration::parse_duration;
 use super::levels::SERVICE;
-use super::model::{Endpoint, ServiceConfig};
-use super::paths::{parameters, routed};
+use super::model::{Endpoint, RouterOptions, ServiceConfig};
+use super::protections::Scope;
+use super::routes::{RouteConflicts, clean_routes};
 use super::unfilled::variable_in;
 use super::walk::{Object, Walk};
 use super::{backend, endpoint, extra, transport};
+use crate::engine::RouteTable;
 use crate::server::TlsSettings;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,7 +56,7 @@ pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
             .unwrap_or(DNS_CACHE_TTL),
         parameters_anywhere: root.boolean("disable_rest"),
     };
-    let endpoints = read_endpoints(walk, &root, &inherited, router.health_path.as_deref());
+    let endpoints = read_endpoints(walk, &root, &inherited, &router);
     for agent in root.objects("async_agent") {
         for backend in agent.objects("backend") {
             if !backend.boolean("disable_host_sanitize") {
@@ -62,7 +64,8 @@ pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
             }
         }
     }
-    Some(ServiceConfig {
+    let config = ServiceConfig {
+        syntax: walk.syntax,
         name: root.string("name").unwrap_or_default(),
         port: read_port(walk, &root),
         listen_ip: read_listen_ip(walk, &root),
@@ -74,10 +77,12 @@ pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
         extra,
         endpoints,
         unsupported: Vec::new(),
-    })
+    };
+    check_route_table(walk, &config);
+    Some(config)
 }
 
-/// Whether the document, as it was written, is of the version that is read here. Nothing else is worth telling of one that is not.
+/// Whether the document, as it was written, is of a version that is read here. Nothing else is worth telling of one that is not.
 pub fn has_version(walk: &mut Walk, value: &Value) -> bool {
     let Some(map) = value.as_object() else {
         return true;
@@ -86,16 +91,24 @@ pub fn has_version(walk: &mut Walk, value: &Value) -> bool {
         .iter()
         .find(|(name, value)| name.eq_ignore_ascii_case("version") && !value.is_null());
     let Some((_, version)) = written else {
-        let message = "the document has no \"version\"; add \"version\": 3";
+        let message =
+            "the document has no \"version\"; add \"version\": 3 for KrakenD 2, or 4 for KrakenD 3";
         walk.error("missing-version", String::new(), message);
         return true;
     };
-    let message = match whole_number(version) {
-        Some(3) | None => return true,
+    let number = whole_number(version);
+    if let Some(syntax) = number.and_then(Syntax::from_number) {
+        walk.syntax = syntax;
+        return true;
+    }
+    let message = match number {
+        None => return true,
         Some(old @ 1..=2) => format!(
             "this is a version {old} configuration, for KrakenD 1; KrakenD's migration tool rewrites it for version 3: https://www.krakend.io/docs/configuration/migrating/"
         ),
-        Some(other) => format!("version {other} does not exist; write \"version\": 3"),
+        Some(other) => format!(
+            "version {other} is not supported; write \"version\": 3 for KrakenD 2, or 4 for KrakenD 3"
+        ),
     };
     walk.error("unsupported-version", "/version".to_owned(), message);
     false
@@ -150,12 +163,14 @@ fn read_endpoints(
     walk: &mut Walk,
     root: &Object<'_>,
     inherited: &Inherited,
-    health_path: Option<&str>,
+    router: &RouterOptions,
 ) -> Vec<Endpoint> {
-    let mut paths = Paths::default();
+    let health_path = router.health_path.as_deref();
+    let mut conflicts = RouteConflicts::new(inherited.parameters_anywhere, router.auto_options);
     let mut endpoints = Vec::with_capacity(root.array("endpoints").len());
     for object in root.objects("endpoints") {
-        let Some(endpoint) = endpoint::read(walk, &object, inherited) else {
+        let read = |walk: &mut Walk| endpoint::read(walk, &object, inherited);
+        let Some(endpoint) = walk.within(Scope::endpoint(&object), read) else {
             continue;
         };
         if endpoint.method == "GET" && health_path == Some(&endpoint.endpoint) {
@@ -165,55 +180,22 @@ fn read_endpoints(
             );
             walk.error("reserved-path", object.near("endpoint"), message);
         }
-        paths.add(walk, &object, &endpoint, inherited.parameters_anywhere);
+        conflicts.add(walk, &object, &endpoint);
         endpoints.push(endpoint);
     }
+    clean_routes(&mut endpoints, &conflicts);
     endpoints
 }
 
-/// The paths read so far, to find those that cannot stand beside each other in KrakenD's router.
-#[derive(Default)]
-struct Paths {
-    /// Method and route without names, to the path as written.
-    shapes: HashMap<(String, String), String>,
-    /// Method and route up to a parameter, to the parameter's name.
-    names: HashMap<(String, String), String>,
-}
-
-impl Paths {
-    fn add(&mut self, walk: &mut Walk, object: &Object<'_>, endpoint: &Endpoint, anywhere: bool) {
-        let path = &endpoint.endpoint;
-        let route = routed(path, &parameters(path, anywhere));
-        let (mut shape, mut rest) = (String::new(), route.as_str());
-        let mut names = Vec::new();
-        while let Some(at) = rest.find(':') {
-            shape.push_str(&rest[..at]);
-            let name = rest[at + 1..].split('/').next().unwrap_or_default();
-            names.push((shape.clone(), name));
-            shape.push(':');
-            rest = &rest[at + 1 + name.len()..];
-        }
-        shape.push_str(rest);
-        let key = (endpoint.method.clone(), shape);
-        if let Some(first) = self.shapes.get(&key) {
-            let message = format!(
-                "{} {path} answers the same requests as the earlier endpoint {first}; remove one or change its path or method",
-                endpoint.method
-            );
-            walk.error("duplicate-endpoint", object.near("endpoint"), message);
-            return;
-        }
-        self.shapes.insert(key, path.clone());
-        for (before, name) in names {
-            let key = (endpoint.method.clone(), before);
-            let first = self.names.entry(key).or_insert_with(|| name.to_owned());
-            if first != name {
-                let message = format!(
-                    "{path} has {{{name}}} where an earlier endpoint has {{{first}}}, which KrakenD's router refuses; use the same name in both"
-                );
-                walk.real_only("parameter-name-conflict", object.near("endpoint"), message);
-                return;
-            }
-        }
+/// Reports endpoints that gin keeps apart and the engine's route table cannot.
+fn check_route_table(walk: &mut Walk, config: &ServiceConfig) {
+    if walk.is_lenient() || walk.findings.has_errors() {
+        return;
+    }
+    if let Err(endpoint) = RouteTable::new(config).is_complete() {
+        let message = format!(
+            "the embedded gateway cannot tell {endpoint} from another route; change its path"
+        );
+        walk.error("duplicate-endpoint", "/endpoints".to_owned(), message);
     }
 }

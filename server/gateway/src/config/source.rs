@@ -10,8 +10,8 @@ use super::unfilled::{Unfilled, variable_at};
 pub const MAX_DOCUMENT_BYTES: usize = 16 * 1024 * 1024;
 
 const COMMENTS: &str = "comments are not JSON; remove them, or write them as members whose name begins with \"@\", such as \"@comment\": \"…\"";
-const YAML: &str = "this is YAML, and configurations are published as JSON; convert it (`yq -o=json FILE` does), and publish the result";
-const TOML: &str = "this is TOML, and configurations are published as JSON; convert it (`yq -p=toml -o=json FILE` does), and publish the result";
+const YAML: &str = "this is YAML; the command lines read it from a file whose name ends in .yml or .yaml, and the HTTP API takes only JSON";
+const TOML: &str = "this is TOML; the command lines read it from a file whose name ends in .toml, and the HTTP API takes only JSON";
 const UTF_16: &str =
     "the document is UTF-16, as some editors and PowerShell save it; save it as UTF-8";
 
@@ -25,6 +25,8 @@ pub fn read(document: &[u8]) -> Result<(&str, Value), Box<Finding>> {
             line,
             column,
             message,
+            drops_protection: false,
+            subject: String::new(),
         })
     };
     if document.len() > MAX_DOCUMENT_BYTES {
@@ -137,13 +139,13 @@ mod tests {
                 "variable: `${PORT:-80}`",
                 (1, 10),
             ),
-            ("{\"port\": {{ .port }}}", "FC_OUT", (1, 11)),
+            ("{\"port\": {{ .port }}}", "FC_ENABLE=1", (1, 11)),
             (
                 "{\"endpoints\": [{{ template \"a\" . }}]}",
-                "FC_OUT",
+                "FC_ENABLE=1",
                 (1, 17),
             ),
-            ("{{ marshal . }}", "FC_OUT", (1, 2)),
+            ("{{ marshal . }}", "FC_ENABLE=1", (1, 2)),
             ("{'version': 3}", "double quotes", (1, 2)),
         ] {
             let finding = read(text.as_bytes()).expect_err(text);

@@ -1,5 +1,10 @@
 //! Variables and templates that nobody has filled in.
 
+use krakend_redact::push_token;
+use serde_json::Value;
+
+use super::walk::{Walk, is_comment};
+
 /// What stands in a text instead of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfilled<'t> {
@@ -17,7 +22,7 @@ impl Unfilled<'_> {
                 "an unsubstituted variable: `{name}`; write its value, or leave it to the nodes: \"${{NAME}}\" (\"${{json:NAME}}\" for a number) and `config publish --variables`"
             ),
             Unfilled::Template => {
-                "an unrendered template: publish its directory (`config publish DIR`), or use what KrakenD makes of it (FC_ENABLE=1, FC_OUT=FILE)".to_owned()
+                "an unrendered template: set FC_ENABLE=1 for `run` and `check`, or publish its directory (`config publish DIR`)".to_owned()
             }
         }
     }
@@ -50,6 +55,43 @@ pub fn variable_at(text: &str) -> Option<Unfilled<'_>> {
         true => text.find('}')? + 1,
     };
     Some(Unfilled::Variable(&text[..end]))
+}
+
+/// Warns of every string at or below `pointer` that still holds a template action reading the environment.
+pub fn check_env_actions(walk: &mut Walk, value: &Value, pointer: &mut String) {
+    let mut descend = |walk: &mut Walk, token: &str, child: &Value| {
+        let length = pointer.len();
+        push_token(pointer, token);
+        check_env_actions(walk, child, pointer);
+        pointer.truncate(length);
+    };
+    match value {
+        Value::Object(members) => {
+            for (name, child) in members.iter().filter(|(name, _)| !is_comment(name)) {
+                descend(walk, name, child);
+            }
+        }
+        Value::Array(items) => {
+            for (index, child) in items.iter().enumerate() {
+                descend(walk, &index.to_string(), child);
+            }
+        }
+        Value::String(text) if has_env_action(text) => {
+            let message = "this value holds a {{ env … }} action, which is served literally unless the gateway has FC_ENABLE=1; set that for `run`, or publish the file's directory (`config publish DIR`)";
+            walk.warn_at_value("unrendered-template", pointer.clone(), message);
+        }
+        _ => {}
+    }
+}
+
+fn has_env_action(text: &str) -> bool {
+    let ends_word = |c: char| !c.is_alphanumeric() && !"._$\"`".contains(c);
+    let actions = text
+        .split("{{")
+        .skip(1)
+        .filter_map(|rest| rest.split_once("}}"));
+    let mut words = actions.flat_map(|(action, _)| action.split(ends_word));
+    words.any(|word| matches!(word, "env" | "expandenv"))
 }
 
 #[cfg(test)]

@@ -2,16 +2,18 @@
 
 use std::{collections::HashMap, time::Duration};
 
+use krakend_document::Syntax;
 use krakend_redact::push_token;
 use serde_json::{Map, Value};
 
 use super::{
     duration::{nanoseconds, parse_duration},
     findings::Findings,
-    levels::{Kind, Level, Support},
+    levels::{Level, Support},
     namespaces,
     nearest::did_you_mean,
     old_names,
+    protections::{self, Scope},
     report::{Report, Strictness},
 };
 
@@ -22,6 +24,9 @@ const MAX_ADVISED: usize = 500;
 pub struct Walk {
     pub(super) strictness: Strictness,
     pub(super) findings: Findings,
+    pub(super) syntax: Syntax,
+    /// The service, endpoint or backend that is being read.
+    pub(super) scope: Scope,
     /// What a lenient walk let pass though the engine cannot do it.
     pub unsupported: Vec<String>,
     advised: HashMap<(&'static str, String), Option<&'static str>>,
@@ -106,6 +111,8 @@ impl Walk {
         Walk {
             strictness,
             findings: Findings::default(),
+            syntax: Syntax::default(),
+            scope: Scope::service(),
             unsupported: Vec::new(),
             advised: HashMap::new(),
         }
@@ -121,12 +128,17 @@ impl Walk {
         if let Some(advice) = self.advised.get(&asked) {
             return *advice;
         }
-        if self.advised.len() >= MAX_ADVISED {
+        if self.is_out_of_advice() {
             return None;
         }
         let advice = did_you_mean(written, known);
         self.advised.insert(asked, advice);
         advice
+    }
+
+    /// Whether [`Walk::did_you_mean`] has stopped looking at new names.
+    pub fn is_out_of_advice(&self) -> bool {
+        self.advised.len() >= MAX_ADVISED
     }
 
     /// Judges every key of an object.
@@ -139,7 +151,7 @@ impl Walk {
             }
             let pointer = object.to(name);
             let Some(support) = support else {
-                self.unknown_key(level, name, pointer);
+                self.unknown_key(level, object, name);
                 continue;
             };
             if is_inert(value) {
@@ -173,52 +185,39 @@ impl Walk {
         }
     }
 
-    /// KrakenD ignores such a key, and so does the engine. Refused is what was probably meant to do something else.
-    fn unknown_key(&mut self, level: &'static Level, name: &str, pointer: String) {
-        let code = "unknown-key";
-        if let Some(present) = old_names::of_key(name) {
-            let message = format!(
+    /// KrakenD ignores such a key, and so does the engine.
+    fn unknown_key(&mut self, level: &'static Level, object: &Object<'_>, name: &str) {
+        let (code, pointer) = ("unknown-key", object.to(name));
+        if namespaces::check_beside(self, object, name, level.name) {
+            return;
+        }
+        let renamed = old_names::of_key(name);
+        let meant = renamed.or_else(|| self.did_you_mean((level.name, name), level.names()));
+        let unknown = format!("{name:?} is not a key of {}", level.name);
+        let message = match (renamed, meant) {
+            (Some(present), _) => format!(
                 "{name:?} was renamed to {present:?} in version 3; KrakenD ignores the old name"
-            );
-            return match present {
-                // As written more is shown than its author meant.
-                "allow" | "deny" => self.strict_key(code, pointer, message),
-                _ => self.warn(code, pointer, message),
-            };
-        }
-        if let Some(message) = namespaces::misplaced(name, level.name) {
-            return self.strict_key(code, pointer, message);
-        }
-        let told = format!("{name:?} is not a key of {}", level.name);
-        match self.did_you_mean((level.name, name), level.names()) {
-            Some(near) => {
-                let message = format!("{told}; did you mean {near:?}?");
-                self.strict_key(code, pointer, message);
+            ),
+            (None, Some(near)) => format!("{unknown}; did you mean {near:?}?"),
+            (None, None) => {
+                format!("{unknown}; remove it, or begin its name with \"@\" if it is a comment")
             }
-            None => {
-                let message =
-                    format!("{told}; remove it, or begin its name with \"@\" if it is a comment");
-                self.warn(code, pointer, message);
-            }
+        };
+        if protections::check_nested(self, code, object, name) {
+            return;
         }
-    }
-
-    /// Judges the types of an object whose reader in KrakenD converts nothing.
-    pub fn check_types(&mut self, object: &Object<'_>, level: &'static Level) {
-        for (name, value) in object.map {
-            let Some(key) = level.key(name).filter(|_| !value.is_null()) else {
-                continue;
-            };
-            let (fits, expected) = match key.kind {
-                Kind::Flag => (value.is_boolean(), "true or false"),
-                Kind::Number => (value.is_number(), "a number"),
-                Kind::Texts => (value.is_array(), "an array"),
-                Kind::Object(_) => (value.is_object(), "an object"),
-                _ => (value.is_string(), "a string"),
-            };
-            if !fits {
-                self.wrong_type(object.to(name), expected, value);
+        match protections::ignored_field_filter(object, name) {
+            Some(filter) => {
+                let message = if meant == Some(filter) {
+                    format!("response fields are not filtered, because {message}")
+                } else {
+                    format!(
+                        "response fields are not filtered, because {unknown}; write {filter:?} in a backend"
+                    )
+                };
+                self.unprotected(code, pointer, &message);
             }
+            None => self.warn(code, pointer, message),
         }
     }
 
@@ -248,7 +247,9 @@ impl Walk {
             Err(why) => {
                 // What is no duration at all was told before: KrakenD takes one below zero.
                 if nanoseconds(&text).is_ok() {
-                    self.strict("bad-duration", object.to(key), format!("{key:?}: {why}"));
+                    let message =
+                        format!("{key:?}: {why}; the embedded gateway treats it as unset");
+                    self.warn_at_value("bad-duration", object.to(key), message);
                 }
                 None
             }
@@ -267,7 +268,7 @@ pub fn is_comment(key: &str) -> bool {
 }
 
 /// A value that says the same as leaving the key out.
-fn is_inert(value: &Value) -> bool {
+pub fn is_inert(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::Number(number) => number.as_f64() == Some(0.0),
@@ -278,7 +279,7 @@ fn is_inert(value: &Value) -> bool {
     }
 }
 
-fn type_name(value: &Value) -> &'static str {
+pub fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::{Method, Uri};
+use http::{Method, StatusCode, Uri};
 use tokio::time::timeout_at;
 
 use super::client::CallError;
@@ -14,6 +14,7 @@ use super::exchange::{Answer, NextProxy, Proxy, Request};
 use super::headers::Passing;
 use super::hosts::Hosts;
 use crate::config::{self, AllowList, Piece, UrlPattern, placeholder};
+use crate::layers::failing::Failing;
 use crate::statistics::{BackendSeries, Outcome, Statistics};
 
 /// Chooses a host, and hands the finished request to the backend's own layers.
@@ -27,22 +28,25 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Fails with the reason when the backend cannot be called.
     pub fn wrap(
         backend: &config::Backend,
         next: NextProxy,
         statistics: &Arc<Statistics>,
-    ) -> Result<NextProxy, String> {
-        let method = Method::from_bytes(backend.method.as_bytes())
-            .map_err(|_| format!("{:?} is not an HTTP method", backend.method))?;
-        Ok(Arc::new(Backend {
+    ) -> NextProxy {
+        let Ok(method) = Method::from_bytes(backend.method.as_bytes()) else {
+            return Failing::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "the backend's method is invalid",
+            );
+        };
+        Arc::new(Backend {
             method,
             input_headers: Passing::backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
             pattern: UrlPattern::compile(&backend.url_pattern),
             hosts: Hosts::new(backend, statistics),
             next,
-        }))
+        })
     }
 
     async fn ask(&self, mut request: Request) -> Result<Answer, CallError> {

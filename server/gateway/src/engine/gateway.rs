@@ -14,6 +14,7 @@ use http::{Method, Response, StatusCode};
 use super::body::{Body, ClientBody, Recorder};
 use super::client::HttpClient;
 use super::exchange::{Destination, NextResponder, Responder, Visit};
+use super::headers::VersionHeaders;
 use super::own::{self, Kind};
 use super::route::{Lookup, RouteTable};
 use super::{ApplyError, Shared, counted, escape, headers, pipeline, render};
@@ -50,7 +51,7 @@ struct RequestRouter {
 struct Routes {
     /// By the table's indexes.
     routes: Vec<Route>,
-    hides_version: bool,
+    version: VersionHeaders,
     /// For 404 and 405 (`error_body`).
     not_found: Option<Json>,
     wrong_method: Option<Json>,
@@ -78,9 +79,7 @@ impl Gateway {
         }
         let (first, last) = own::of(&config);
         let table = Arc::new(RouteTable::with(&config, &first, &last));
-        table
-            .is_complete(&config)
-            .map_err(ApplyError::RouteCollision)?;
+        table.is_complete().map_err(ApplyError::RouteCollision)?;
         let statistics = &shared.statistics;
         let (log, meters) = match shared.is_beside {
             true => (Arc::new(Log::none()), Meters::default()),
@@ -94,6 +93,7 @@ impl Gateway {
         let place = Place {
             service: &config,
             endpoint: None,
+            backend: None,
             client: &client,
             statistics,
             key_sets: &shared.key_sets,
@@ -120,7 +120,7 @@ impl Gateway {
         let router = &config.router;
         let routes = Arc::new(Routes {
             routes: endpoints.chain(own).collect::<Result<_, _>>()?,
-            hides_version: router.hide_version_header,
+            version: VersionHeaders::of(&config),
             not_found: router.not_found.as_ref().map(Json::of),
             wrong_method: router.wrong_method.as_ref().map(Json::of),
         });
@@ -270,7 +270,7 @@ impl Responder for Routes {
         let refused = match &visit.destination {
             Destination::Route(index) => match self.routes.get(*index).map(|it| &it.answers) {
                 Some(Answers::Endpoint(endpoint)) => return endpoint.respond(visit),
-                Some(Answers::Own(own)) => return own.answer(visit, self.hides_version).boxed(),
+                Some(Answers::Own(own)) => return own.answer(visit, &self.version).boxed(),
                 None => render::empty(StatusCode::NOT_FOUND),
             },
             Destination::OtherMethod => {
@@ -296,7 +296,7 @@ impl Routes {
             Some(body) => render::json(status, body),
             None => render::text(status, text),
         };
-        headers::mark(response.headers_mut(), self.hides_version, false);
+        headers::mark(response.headers_mut(), &self.version, false);
         response
     }
 }

@@ -3,19 +3,47 @@
 use std::net::IpAddr;
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use krakend_document::Syntax;
 
 use super::escape;
-use crate::config::AllowList;
+use crate::config::{AllowList, ServiceConfig};
 
 /// The gateway's own version, for those who run it.
 pub const GATEWAY_VERSION: &str = concat!("krakend-node/", env!("CARGO_PKG_VERSION"));
 
-/// The KrakenD that this engine answers like.
-pub const KRAKEND_VERSION: &str = "2.13.8";
-/// What clients and backends hear is its version: some compare it.
-const VERSION_VALUE: HeaderValue = HeaderValue::from_static("Version 2.13.8");
-const HIDDEN_VERSION_VALUE: HeaderValue = HeaderValue::from_static("Version undefined");
-const USER_AGENT_VALUE: HeaderValue = HeaderValue::from_static("KrakenD Version 2.13.8");
+/// The release of KrakenD that the engine behaves as, for a document of this syntax version.
+pub fn gateway_version(syntax: Syntax) -> &'static str {
+    match syntax {
+        Syntax::V3 => "2.13.8",
+        Syntax::V4 => "3.0.5",
+    }
+}
+
+/// The header values that name [`gateway_version`]. Some clients and backends compare them.
+#[derive(Clone)]
+pub struct VersionHeaders {
+    /// `X-Krakend` of responses.
+    pub response: HeaderValue,
+    /// `User-Agent` or `X-Forwarded-Via` of backend requests.
+    pub user_agent: HeaderValue,
+}
+
+impl VersionHeaders {
+    pub fn of(config: &ServiceConfig) -> Self {
+        // Static values, because each request clones them.
+        let (mut response, user_agent) = match config.syntax {
+            Syntax::V3 => ("Version 2.13.8", "KrakenD Version 2.13.8"),
+            Syntax::V4 => ("Version 3.0.5", "KrakenD Version 3.0.5"),
+        };
+        if config.router.hide_version_header {
+            response = "Version undefined";
+        }
+        VersionHeaders {
+            response: HeaderValue::from_static(response),
+            user_agent: HeaderValue::from_static(user_agent),
+        }
+    }
+}
 
 const X_KRAKEND: HeaderName = HeaderName::from_static("x-krakend");
 const X_KRAKEND_COMPLETED: HeaderName = HeaderName::from_static("x-krakend-completed");
@@ -43,22 +71,15 @@ const HOP_BY_HOP: [HeaderName; 9] = [
 ];
 
 /// Writes `X-Krakend` and `X-Krakend-Completed`, before those that a backend may have sent.
-pub fn mark(headers: &mut HeaderMap, hide_version: bool, complete: bool) {
-    put_first(headers, X_KRAKEND, version(hide_version));
+pub fn mark(headers: &mut HeaderMap, version: &VersionHeaders, complete: bool) {
+    put_first(headers, X_KRAKEND, version.response.clone());
     let complete = HeaderValue::from_static(if complete { "true" } else { "false" });
     put_first(headers, X_KRAKEND_COMPLETED, complete);
 }
 
-fn version(is_hidden: bool) -> HeaderValue {
-    match is_hidden {
-        true => HIDDEN_VERSION_VALUE,
-        false => VERSION_VALUE,
-    }
-}
-
 /// Writes `X-Krakend`.
-pub fn name(headers: &mut HeaderMap, hide_version: bool) {
-    headers.insert(X_KRAKEND, version(hide_version));
+pub fn name(headers: &mut HeaderMap, version: &VersionHeaders) {
+    headers.insert(X_KRAKEND, version.response.clone());
 }
 
 /// Adds a value in front of those that a header has: whoever stands further outside wrote it first.
@@ -142,7 +163,12 @@ impl Passing {
 }
 
 /// The headers for the backends: what the endpoint lets through, and the gateway's own.
-pub fn for_backends(client: &HeaderMap, passing: &Passing, address: IpAddr) -> HeaderMap {
+pub fn for_backends(
+    client: &HeaderMap,
+    passing: &Passing,
+    address: IpAddr,
+    version: &VersionHeaders,
+) -> HeaderMap {
     let mut headers = passing.of(client);
     strip_hop_by_hop(&mut headers);
     headers.remove(header::EXPECT);
@@ -158,7 +184,7 @@ pub fn for_backends(client: &HeaderMap, passing: &Passing, address: IpAddr) -> H
     } else {
         header::USER_AGENT
     };
-    headers.insert(own_agent, USER_AGENT_VALUE);
+    headers.insert(own_agent, version.user_agent.clone());
     headers
 }
 

@@ -35,8 +35,7 @@ pub(crate) use escape::decode;
 pub(crate) use exchange::{
     Answer, NextProxy, NextResponder, Params, Proxy, Refusal, Request, Responder, Visit,
 };
-pub use headers::GATEWAY_VERSION;
-pub(crate) use headers::KRAKEND_VERSION;
+pub use headers::{GATEWAY_VERSION, gateway_version};
 pub(crate) use merge::Merged;
 pub(crate) use responder::told;
 pub use route::RouteTable;

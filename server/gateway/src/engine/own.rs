@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::body::Body;
 use super::exchange::Visit;
+use super::headers::VersionHeaders;
 use super::{escape, headers, render};
 use crate::config::ServiceConfig;
 use crate::json::Json;
@@ -26,6 +27,8 @@ pub struct Own {
     pub method: &'static str,
     /// As an endpoint's path.
     pub path: String,
+    /// In the syntax of the route table.
+    pub route: String,
     pub kind: Kind,
 }
 
@@ -47,6 +50,7 @@ pub fn of(config: &ServiceConfig) -> (Vec<Own>, Vec<Own>) {
     let health = router.health_path.iter().map(|path| Own {
         method: "GET",
         path: path.clone(),
+        route: path.clone(),
         kind: Kind::Health,
     });
     let any = |is_on: bool, path: &'static str, kind: Kind| {
@@ -54,30 +58,36 @@ pub fn of(config: &ServiceConfig) -> (Vec<Own>, Vec<Own>) {
         methods.map(move |method| Own {
             method,
             path: path.to_owned(),
+            route: path.to_owned(),
             kind: kind.clone(),
         })
     };
     let first = health
         .chain(any(router.has_debug, "/__debug/*", Kind::Debug))
         .chain(any(router.has_echo, "/__echo/*", Kind::Echo));
-    let mut methods: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut methods: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
     for endpoint in config.endpoints.iter().filter(|_| router.auto_options) {
-        let of_path = methods.entry(&endpoint.endpoint).or_default();
+        let of_path = methods
+            .entry((&endpoint.endpoint, &endpoint.route))
+            .or_default();
         of_path.push(&endpoint.method);
     }
-    let last = methods.into_iter().filter_map(|(path, mut methods)| {
-        methods.sort_unstable();
-        Some(Own {
-            method: "OPTIONS",
-            path: path.to_owned(),
-            kind: Kind::Methods(HeaderValue::from_str(&methods.join(", ")).ok()?),
-        })
-    });
+    let last = methods
+        .into_iter()
+        .filter_map(|((path, route), mut methods)| {
+            methods.sort_unstable();
+            Some(Own {
+                method: "OPTIONS",
+                path: path.to_owned(),
+                route: route.to_owned(),
+                kind: Kind::Methods(HeaderValue::from_str(&methods.join(", ")).ok()?),
+            })
+        });
     (first.collect(), last.collect())
 }
 
 impl Kind {
-    pub async fn answer(&self, visit: Visit, hides_version: bool) -> Response<Body> {
+    pub async fn answer(&self, visit: Visit, version: &VersionHeaders) -> Response<Body> {
         match self {
             // Without the visit, and before anything that guards endpoints: see the gateway.
             Kind::Health => health(false),
@@ -85,7 +95,7 @@ impl Kind {
                 let mut response = render::empty(StatusCode::OK);
                 let headers = response.headers_mut();
                 headers.insert(ALLOW, methods.clone());
-                headers::name(headers, hides_version);
+                headers::name(headers, version);
                 response
             }
             Kind::Debug => {

@@ -1,17 +1,30 @@
 //! Puts an endpoint together from the inside out, in KrakenD's order.
 
+use http::StatusCode;
+
 use super::backend::Backend;
 use super::exchange::{NextProxy, NextResponder};
 use super::fetch::Fetch;
 use super::merge::Merge;
 use super::responder::EndpointResponder;
 use crate::config::{self, Endpoint};
+use crate::layers::failing::Failing;
 use crate::layers::{
     self, Place, Underway, proxy, proxy_concurrent, proxy_flatmap, proxy_sequential, proxy_shadow,
 };
 
 /// An endpoint with all its layers; fails with the reason when it cannot be served.
 pub fn endpoint(endpoint: &Endpoint, place: &Place<'_>) -> Result<NextResponder, String> {
+    if endpoint
+        .backends
+        .iter()
+        .all(|it| proxy::shadow(it).is_some())
+    {
+        return Ok(Failing::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "the endpoint has only shadow backends",
+        ));
+    }
     let place = Place {
         endpoint: Some(endpoint),
         ..*place
@@ -23,7 +36,7 @@ pub fn endpoint(endpoint: &Endpoint, place: &Place<'_>) -> Result<NextResponder,
         &place,
     )?;
     let pipe = place.meters.around_pipe(endpoint, pipe);
-    let responder = EndpointResponder::layer(endpoint, &place.service.router, place.log, pipe);
+    let responder = EndpointResponder::layer(endpoint, place.service, place.log, pipe);
     let responder = layers::wrap(layers::ENDPOINT, &endpoint.extra, responder, &place)?;
     Ok(place.meters.around_endpoint(endpoint, responder))
 }
@@ -51,10 +64,8 @@ fn together(
 ) -> Result<NextProxy, String> {
     let layered = backends.iter().map(|it| backend(it, endpoint, place));
     let mut layered = layered.collect::<Result<Vec<_>, _>>()?;
-    match layered.len() {
-        0 => return Err("it has only shadow backends".to_owned()),
-        1 => return Ok(layered.remove(0)),
-        _ => {}
+    if layered.len() == 1 {
+        return Ok(layered.remove(0));
     }
     let options = proxy::Options::of(endpoint);
     let merge = match options.is_sequential {
@@ -75,6 +86,10 @@ fn backend(
     endpoint: &Endpoint,
     place: &Place<'_>,
 ) -> Result<NextProxy, String> {
+    let place = &Place {
+        backend: Some(backend),
+        ..*place
+    };
     let meters = place.meters;
     let exchanges = meters.exchanges(endpoint, backend);
     let fetch = Fetch::layer(backend, &place.client.with_exchanges(exchanges.as_ref()));
@@ -83,7 +98,7 @@ fn backend(
         None => fetch,
     };
     let layered = layers::wrap(layers::BACKEND, &backend.extra, fetch, place)?;
-    let asked = Backend::wrap(backend, layered, place.statistics)?;
+    let asked = Backend::wrap(backend, layered, place.statistics);
     let asked = meters.around_backend(endpoint, backend, asked);
     Ok(match endpoint.concurrent_calls {
         0 | 1 => asked,

@@ -11,10 +11,10 @@ use http::{Response, StatusCode};
 use super::body::Body;
 use super::client::CallError;
 use super::exchange::{Answer, NextProxy, NextResponder, Request, Responder, Visit};
-use super::headers::Passing;
+use super::headers::{Passing, VersionHeaders};
 use super::{escape, headers, render};
-use crate::config::{AllowList, Endpoint, OutputEncoding, RouterOptions};
-use crate::layers::{Failures, Log, route};
+use crate::config::{AllowList, Endpoint, OutputEncoding, ServiceConfig};
+use crate::layers::{Failures, Log, log_prefix};
 
 /// The innermost responder of an endpoint.
 pub struct EndpointResponder {
@@ -24,7 +24,7 @@ pub struct EndpointResponder {
     input_query_strings: AllowList,
     encoding: OutputEncoding,
     cache_control: Option<HeaderValue>,
-    hides_version: bool,
+    version: VersionHeaders,
     tells_errors: bool,
     /// Begins what the log has of this endpoint.
     name: String,
@@ -34,7 +34,7 @@ pub struct EndpointResponder {
 impl EndpointResponder {
     pub fn layer(
         endpoint: &Endpoint,
-        router: &RouterOptions,
+        service: &ServiceConfig,
         log: &Arc<Log>,
         pipe: NextProxy,
     ) -> NextResponder {
@@ -47,9 +47,9 @@ impl EndpointResponder {
             input_query_strings: endpoint.input_query_strings.clone(),
             encoding: endpoint.output_encoding,
             cache_control: cache_control.ok().filter(|_| !endpoint.cache_ttl.is_zero()),
-            hides_version: router.hide_version_header,
-            tells_errors: router.return_error_msg,
-            name: format!("[ENDPOINT: {}]", route(&endpoint.endpoint)),
+            version: VersionHeaders::of(service),
+            tells_errors: service.router.return_error_msg,
+            name: log_prefix(endpoint),
             log: log.clone(),
         })
     }
@@ -61,7 +61,12 @@ impl EndpointResponder {
         };
         let query = headers::query(visit.parts.uri.query(), &self.input_query_strings);
         let request = Request {
-            headers: headers::for_backends(&visit.parts.headers, &self.input_headers, visit.client),
+            headers: headers::for_backends(
+                &visit.parts.headers,
+                &self.input_headers,
+                visit.client,
+                &self.version,
+            ),
             method: visit.parts.method,
             path: escape::decode(visit.parts.uri.path())
                 .unwrap_or_default()
@@ -86,7 +91,7 @@ impl EndpointResponder {
             true => answer.headers,
             false => HeaderMap::new(),
         };
-        headers::mark(&mut headers, self.hides_version, is_complete);
+        headers::mark(&mut headers, &self.version, is_complete);
         if let Some(value) = self.cache_control.as_ref().filter(|_| is_complete) {
             headers::put_first(&mut headers, CACHE_CONTROL, value.clone());
         }
@@ -150,7 +155,7 @@ impl EndpointResponder {
         *response.status_mut() = status;
         failures.travel_with(&mut response);
         let headers = response.headers_mut();
-        headers::mark(headers, self.hides_version, false);
+        headers::mark(headers, &self.version, false);
         if let Some(refusal) = refusal {
             for (name, value) in &refusal.headers {
                 headers.append(name, value.clone());

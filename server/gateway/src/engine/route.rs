@@ -8,7 +8,7 @@ use matchit::Router;
 use super::escape::{EMPTY, clean, decode};
 use super::exchange::Params;
 use super::own::{self, Own};
-use crate::config::{RouterOptions, ServiceConfig, shape};
+use crate::config::{MAX_PARAMETERS, RouterOptions, ServiceConfig, parameter_count};
 
 /// Endpoints of former configurations that are remembered. The newest stay.
 const MAX_FORMER: usize = 10_000;
@@ -17,13 +17,24 @@ const MAX_FORMER: usize = 10_000;
 pub struct RouteTable {
     /// One tree for each method, as KrakenD's router has them, and in its order.
     methods: Vec<(String, Tree)>,
-    /// Methods and patterns: the endpoints in the configuration's order, then what the router answers by itself.
-    routes: Vec<(String, String)>,
+    /// The endpoints in the configuration's order, then what the router answers by itself.
+    routes: Vec<RouteEntry>,
     endpoints: usize,
+    /// The index of the first endpoint that could not be added.
+    first_rejected: Option<usize>,
     redirects_trailing_slash: bool,
     redirects_fixed_path: bool,
     removes_extra_slash: bool,
     tells_other_methods: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct RouteEntry {
+    method: String,
+    /// The path as configured.
+    pattern: String,
+    /// The path in the trees' syntax, but with a wildcard still written as `*`.
+    route: String,
 }
 
 #[derive(Default)]
@@ -57,26 +68,31 @@ impl RouteTable {
     /// As [`RouteTable::new`], with the router's own routes.
     pub(crate) fn with(config: &ServiceConfig, first: &[Own], last: &[Own]) -> Self {
         let endpoints = config.endpoints.iter();
-        let endpoints = endpoints.map(|it| (it.method.clone(), it.endpoint.clone()));
+        let endpoints = endpoints.map(|it| RouteEntry {
+            method: it.method.clone(),
+            pattern: it.endpoint.clone(),
+            route: it.route.clone(),
+        });
         let mut table = Self::of(endpoints.collect(), &config.router, first);
         for own in last {
-            table.add(own.method, &own.path);
+            table.add(own);
         }
         table
     }
 
-    fn of(endpoints: Vec<(String, String)>, router: &RouterOptions, first: &[Own]) -> Self {
+    fn of(endpoints: Vec<RouteEntry>, router: &RouterOptions, first: &[Own]) -> Self {
         let mut table = RouteTable {
             methods: Vec::new(),
             endpoints: endpoints.len(),
             routes: endpoints,
+            first_rejected: None,
             redirects_trailing_slash: router.redirect_trailing_slash,
             redirects_fixed_path: router.redirect_fixed_path,
             removes_extra_slash: router.remove_extra_slash,
             tells_other_methods: router.method_not_allowed,
         };
         for own in first {
-            table.add(own.method, &own.path);
+            table.add(own);
         }
         for index in 0..table.endpoints {
             table.insert(index);
@@ -84,15 +100,28 @@ impl RouteTable {
         table
     }
 
-    fn add(&mut self, method: &str, path: &str) {
-        self.routes.push((method.to_owned(), path.to_owned()));
+    fn add(&mut self, own: &Own) {
+        self.routes.push(RouteEntry {
+            method: own.method.to_owned(),
+            pattern: own.path.clone(),
+            route: own.route.clone(),
+        });
         self.insert(self.routes.len() - 1);
     }
 
     fn insert(&mut self, index: usize) {
-        let Some((method, path)) = self.routes.get(index) else {
+        let Some(RouteEntry {
+            method,
+            route: path,
+            ..
+        }) = self.routes.get(index)
+        else {
             return;
         };
+        if parameter_count(path) + usize::from(path.ends_with('*')) > MAX_PARAMETERS {
+            self.first_rejected.get_or_insert(index);
+            return;
+        }
         let known = self.methods.iter().position(|(name, _)| name == method);
         let at = known.unwrap_or_else(|| {
             self.methods.push((method.clone(), Tree::default()));
@@ -106,6 +135,9 @@ impl RouteTable {
             }
             if let Err(error) = tree.exact.insert(route, index) {
                 tracing::debug!(%path, %error, "endpoint left out of the route table");
+                if index < self.endpoints {
+                    self.first_rejected.get_or_insert(index);
+                }
             }
         }
     }
@@ -125,7 +157,7 @@ impl RouteTable {
         let path = decode(path)?;
         let found = self.tree(method)?.exact.at(&path).ok()?;
         let route = self.routes.get(*found.value);
-        route.map(|(_, pattern)| pattern.as_str())
+        route.map(|entry| entry.pattern.as_str())
     }
 
     /// Looks a decoded path up.
@@ -175,22 +207,16 @@ impl RouteTable {
         let lower = path.to_lowercase();
         let found = tree.any_case.at(&lower).map(|found| *found.value);
         let found = found.or_else(|_| tree.any_case.at(&other_end(&lower)).map(|it| *it.value));
-        let (_, pattern) = self.routes.get(found.ok()?)?;
-        Some(written_as(pattern, &path))
+        let entry = self.routes.get(found.ok()?)?;
+        Some(written_as(&entry.route, &path))
     }
 
-    /// Whether every endpoint of `config` found its place.
-    pub(crate) fn is_complete(&self, config: &ServiceConfig) -> Result<(), String> {
-        for (index, endpoint) in config.endpoints.iter().enumerate() {
-            let sample = shape(&endpoint.endpoint).replace("{}", "{\u{1}}");
-            let hit = self
-                .tree(&endpoint.method)
-                .and_then(|tree| tree.exact.at(&sample).ok());
-            if hit.is_none_or(|found| *found.value != index) {
-                return Err(format!("{} {}", endpoint.method, endpoint.endpoint));
-            }
+    /// Fails with the method and path of the first endpoint that is not in the table.
+    pub(crate) fn is_complete(&self) -> Result<(), String> {
+        match self.first_rejected.and_then(|index| self.routes.get(index)) {
+            Some(entry) => Err(format!("{} {}", entry.method, entry.pattern)),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     fn tree(&self, method: &str) -> Option<&Tree> {
@@ -255,14 +281,17 @@ fn written_as(pattern: &str, path: &str) -> String {
     let mut written: Vec<Cow<'_, str>> = Vec::new();
     for segment in pattern.split('/') {
         let own = rest.next().unwrap_or_default();
+        if parameter_count(segment) == 0 && segment != "*" {
+            written.push(segment.replace("{{", "{").replace("}}", "}").into());
+            continue;
+        }
         written.push(match segment.split_once('{') {
             // Before a parameter there may be text.
             Some((before, _)) => {
                 let value = own.chars().skip(before.chars().count());
                 Cow::Owned(before.chars().chain(value).collect())
             }
-            None if segment == "*" => Cow::Borrowed(own),
-            None => Cow::Borrowed(segment),
+            None => Cow::Borrowed(own),
         });
     }
     if pattern.ends_with("/*") {

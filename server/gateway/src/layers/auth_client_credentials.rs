@@ -76,7 +76,8 @@ pub fn check(options: &Value, notes: &mut Notes) {
     read_options(options, notes);
 }
 
-fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Uri)> {
+/// `None` if the grant is disabled. The URI is `None` if no token can be had.
+fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Option<Uri>)> {
     let written: Written = read(options, &NAMES, notes);
     if written.is_disabled {
         return None;
@@ -88,13 +89,14 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Uri)> {
             "token_url {:?} is not a valid URL, so every backend request would fail; use a value like https://id.example.com/token",
             written.token_url
         );
-        notes.error("/token_url", message);
+        notes.ignored("/token_url", message);
     }
     if written.endpoint_params.contains_key("scope") {
         let message = "KrakenD gets no token if the scope is set here; use \"scopes\"";
-        notes.error("/endpoint_params/scope", message);
+        notes.ignored("/endpoint_params/scope", message);
+        return Some((written, None));
     }
-    Some((written, uri?))
+    Some((written, uri))
 }
 
 pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
@@ -103,6 +105,13 @@ pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextP
     notes.refused()?;
     let Some((written, uri)) = read else {
         return Ok(next);
+    };
+    let Some(uri) = uri else {
+        let reason = "auth/client-credentials cannot request a token with these options";
+        return Ok(super::failing::Failing::new(
+            http::StatusCode::INTERNAL_SERVER_ERROR,
+            reason,
+        ));
     };
     let mut parameters = BTreeMap::from([
         (

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use super::auth_keys::{Algorithm, KeyOptions, KeySource, SigningKey, encode, read};
-use super::{Notes, Place};
+use super::failing::Failing;
+use super::{Notes, Place, ReadFile};
 use crate::engine::{
     Answer, Body, CallError, NextProxy, NextResponder, Proxy, Refusal, Request, Responder, Visit,
 };
@@ -53,7 +54,7 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Algorith
             written.alg,
             Algorithm::names()
         );
-        notes.error("/alg", message);
+        notes.ignored("/alg", message);
     }
     if written.keys_to_sign.is_empty() {
         let message = "nothing is signed; add \"keys_to_sign\" with names of objects in the answer";
@@ -63,11 +64,34 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Algorith
     Some((written, algorithm?))
 }
 
+pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+    let Some((written, algorithm)) = read_options(options, &mut Notes::default()) else {
+        return;
+    };
+    let Some(set) = written.keys.check_files(read, notes) else {
+        return;
+    };
+    let kid = &written.kid;
+    match set.signing(kid, algorithm) {
+        None => notes.broken(
+            "/kid",
+            format!("the file in jwk_local_path has no key {kid:?}"),
+        ),
+        Some(Err(why)) => notes.error("/kid", format!("the key {kid:?} cannot sign: {why}")),
+        Some(Ok(_)) => {}
+    }
+}
+
 pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
     let mut notes = Notes::default();
     let read = read_options(options, &mut notes);
     notes.refused()?;
-    let (options, algorithm) = read.ok_or("it has no algorithm")?;
+    let Some((options, algorithm)) = read else {
+        return Ok(Failing::new(
+            StatusCode::UNAUTHORIZED,
+            "the signer has no valid algorithm",
+        ));
+    };
     let source = options.keys.open(place)?;
     let key = match &source {
         KeySource::Local(set) => {

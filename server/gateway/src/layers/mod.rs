@@ -9,8 +9,10 @@ mod auth_renewed;
 mod auth_revoker;
 mod auth_signer;
 mod auth_validator;
+mod backend_graphql;
 pub mod backend_http;
 pub mod backend_http_client;
+pub mod failing;
 mod go_names;
 mod modifier_lua;
 pub(crate) mod modifier_martian;
@@ -47,8 +49,8 @@ mod validation_json_schema;
 
 pub use auth_keys::RemoteSets;
 pub use auth_revoker::{Revocations, RevokeError};
-pub use notes::Notes;
-pub(crate) use notes::Weight;
+pub(crate) use notes::{Note, Weight};
+pub use notes::{Notes, OptionNames, ReadFile};
 use options::Options;
 pub use telemetry_access_log::{Failures, Unlogged};
 pub use telemetry_logging::{LOG_TARGET, Log, NamedLog};
@@ -58,9 +60,10 @@ pub use telemetry_pages::Stands;
 
 use std::sync::Arc;
 
+use krakend_document::Syntax;
 use serde_json::Value;
 
-use crate::config::{Endpoint, ServiceConfig};
+use crate::config::{Backend, Endpoint, ServiceConfig};
 use crate::engine::{HttpClient, NextProxy, NextResponder};
 use crate::statistics::Statistics;
 
@@ -69,6 +72,7 @@ use crate::statistics::Statistics;
 pub struct Place<'p> {
     pub service: &'p ServiceConfig,
     pub endpoint: Option<&'p Endpoint>,
+    pub backend: Option<&'p Backend>,
     pub client: &'p HttpClient,
     pub statistics: &'p Arc<Statistics>,
     pub key_sets: &'p RemoteSets,
@@ -81,11 +85,27 @@ pub struct Place<'p> {
 impl Place<'_> {
     /// KrakenD's log for a layer that is being built here, by the name that KrakenD gives it.
     pub fn log_of(&self, layer: &str) -> NamedLog {
-        let name = match self.endpoint {
-            Some(endpoint) => format!("[ENDPOINT: {}][{layer}]", endpoint.endpoint),
-            None => format!("[SERVICE: Gin][{layer}]"),
+        let prefix = match (self.endpoint, self.backend) {
+            (Some(endpoint), Some(backend)) if endpoint.syntax == Syntax::V4 => format!(
+                "[BACKEND: {} {} -> {} {}]",
+                endpoint.method,
+                route(&endpoint.endpoint),
+                backend.method,
+                telemetry_measure::template(&backend.url_pattern)
+            ),
+            (Some(endpoint), _) => log_prefix(endpoint),
+            (None, _) => "[SERVICE: Gin]".to_owned(),
         };
-        NamedLog::new(self.log, name)
+        NamedLog::new(self.log, format!("{prefix}[{layer}]"))
+    }
+}
+
+/// The beginning of an endpoint's log lines. KrakenD 3.0 includes the method.
+pub fn log_prefix(endpoint: &Endpoint) -> String {
+    let path = route(&endpoint.endpoint);
+    match endpoint.syntax {
+        Syntax::V3 => format!("[ENDPOINT: {path}]"),
+        Syntax::V4 => format!("[ENDPOINT: {} {path}]", endpoint.method),
     }
 }
 
@@ -287,6 +307,11 @@ pub static BACKEND: &[Feature<Wrap<NextProxy>>] = &[
         check: qos_circuit_breaker::check,
         wrap: qos_circuit_breaker::wrap,
     },
+    Feature {
+        namespace: backend_graphql::NAMESPACE,
+        check: backend_graphql::check,
+        wrap: backend_graphql::wrap,
+    },
 ];
 
 /// Whether a level asks for any of these.
@@ -334,10 +359,34 @@ pub fn feature(level: Level, namespace: &str) -> Option<(&'static str, Vec<Check
     Some((name, found.into_iter().map(|(_, check)| check).collect()))
 }
 
+/// Notes the missing and broken files that the options of a namespace name.
+pub fn check_files(namespace: &str, options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+    match namespace {
+        "auth/signer" => auth_signer::check_files(options, read, notes),
+        "auth/validator" => auth_validator::check_files(options, read, notes),
+        backend_graphql::NAMESPACE => backend_graphql::check_files(options, read, notes),
+        "modifier/lua-backend" | "modifier/lua-endpoint" | "modifier/lua-proxy" => {
+            modifier_lua::check_files(options, read, notes)
+        }
+        _ => {}
+    }
+}
+
 /// Where an `extra_config` stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     Service,
     Endpoint,
     Backend,
+}
+
+impl Level {
+    /// How messages name the level.
+    pub fn name(self) -> &'static str {
+        match self {
+            Level::Service => "the service",
+            Level::Endpoint => "an endpoint",
+            Level::Backend => "a backend",
+        }
+    }
 }

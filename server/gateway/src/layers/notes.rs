@@ -1,7 +1,30 @@
 //! What a reader of options finds.
 
+use std::io;
+
+use krakend_document::Syntax;
+use krakend_redact::push_token;
+use serde_json::Value;
+
+use crate::config::did_you_mean;
+
+/// Reads a file by its path as the document has it.
+pub type ReadFile<'r> = &'r dyn Fn(&str) -> io::Result<Vec<u8>>;
+
+/// The option names of a namespace.
+pub struct OptionNames<'n> {
+    pub known: &'n [&'n str],
+    /// The known options without which more gets through.
+    pub restricting: &'n [&'n str],
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Weight {
+    /// An error for every gateway.
+    Broken,
+    /// A mistake that KrakenD starts with, and that the embedded gateway serves in the same way.
+    Ignored,
+    MissingFile,
     Error,
     /// An error where the embedded gateway serves; a real KrakenD does it.
     Lack,
@@ -13,6 +36,8 @@ pub(crate) enum Weight {
 #[derive(Debug, Default)]
 pub struct Notes {
     pub(crate) found: Vec<Note>,
+    /// The syntax version of the document that the options are from.
+    pub syntax: Syntax,
 }
 
 #[derive(Debug)]
@@ -21,10 +46,79 @@ pub(crate) struct Note {
     /// JSON pointer within the options; empty for all of them.
     pub pointer: String,
     pub message: String,
+    pub drops_protection: bool,
 }
 
 impl Notes {
-    /// KrakenD does not serve with it, or serves something else than was meant. `pointer` is within the options, such as `/alg`.
+    pub fn for_syntax(syntax: Syntax) -> Self {
+        Notes {
+            found: Vec::new(),
+            syntax,
+        }
+    }
+
+    /// No gateway can use it, though KrakenD's check accepts it.
+    pub fn broken(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.note(Weight::Broken, pointer.into(), message.into());
+    }
+
+    /// KrakenD starts in spite of this mistake, and the embedded gateway serves in the same way.
+    pub fn ignored(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.note(Weight::Ignored, pointer.into(), message.into());
+    }
+
+    /// As [`Notes::ignored`], for a mistake that disables or weakens a protection.
+    pub fn unprotected(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.ignored(pointer, message);
+        self.mark_last_as_unprotected();
+    }
+
+    /// Says that the latest note is about a protection without effect.
+    pub fn mark_last_as_unprotected(&mut self) {
+        if let Some(note) = self.found.last_mut() {
+            note.drops_protection = true;
+        }
+    }
+
+    /// Notes every option that is neither known nor a comment.
+    pub fn unknown_options(&mut self, options: &Value, names: &OptionNames<'_>) {
+        for (name, value) in options.as_object().into_iter().flatten() {
+            if name.starts_with(['@', '$', '_', '#']) || names.known.contains(&name.as_str()) {
+                continue;
+            }
+            let mut pointer = String::new();
+            push_token(&mut pointer, name);
+            let Some(meant) = did_you_mean(name, names.known.iter().copied()) else {
+                self.warn(
+                    pointer,
+                    format!("{name:?} is not an option here, and KrakenD ignores it; remove it"),
+                );
+                continue;
+            };
+            self.ignored(
+                pointer,
+                format!("KrakenD ignores the option {name:?}; did you mean {meant:?}?"),
+            );
+            if names.restricting.contains(&meant)
+                && !value.is_null()
+                && options.get(meant) != Some(value)
+            {
+                self.mark_last_as_unprotected();
+            }
+        }
+    }
+
+    /// Reads the file that the option at `pointer` names, or notes that it is missing.
+    pub fn read_file(&mut self, pointer: &str, path: &str, read: ReadFile<'_>) -> Option<Vec<u8>> {
+        let missing = |error| {
+            let message =
+                format!("{path} cannot be read: {error}; it must be there when the gateway starts");
+            self.note(Weight::MissingFile, pointer.to_owned(), message);
+        };
+        read(path).map_err(missing).ok()
+    }
+
+    /// The embedded gateway refuses it: KrakenD crashes on it, or would serve without a whole check. `pointer` is within the options, such as `/alg`.
     pub fn error(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.note(Weight::Error, pointer.into(), message.into());
     }
@@ -52,17 +146,18 @@ impl Notes {
         }
     }
 
-    fn note(&mut self, weight: Weight, pointer: String, message: String) {
+    pub(crate) fn note(&mut self, weight: Weight, pointer: String, message: String) {
         self.found.push(Note {
             weight,
             pointer,
             message,
+            drops_protection: false,
         });
     }
 }
 
 impl Note {
     pub fn is_error(&self) -> bool {
-        matches!(self.weight, Weight::Error | Weight::Lack)
+        matches!(self.weight, Weight::Broken | Weight::Error | Weight::Lack)
     }
 }

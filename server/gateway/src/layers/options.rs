@@ -1,27 +1,26 @@
 //! Reads the options of a namespace whose reader in KrakenD skips what has another type than it expects.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::Notes;
+use super::{Notes, OptionNames};
 
 /// The options, with what is wrong with them.
 pub struct Options<'o> {
-    map: Option<&'o Map<String, Value>>,
+    options: &'o Value,
     notes: &'o mut Notes,
     known: Vec<&'static str>,
 }
 
 impl<'o> Options<'o> {
     pub fn new(options: &'o Value, notes: &'o mut Notes) -> Self {
-        let map = options.as_object();
-        if map.is_none() {
-            notes.error(
+        if !options.is_object() {
+            notes.ignored(
                 "",
                 "the options must be an object; KrakenD ignores anything else",
             );
         }
         Options {
-            map,
+            options,
             notes,
             known: Vec::new(),
         }
@@ -34,11 +33,11 @@ impl<'o> Options<'o> {
         read: fn(&'o Value) -> Option<T>,
     ) -> Option<T> {
         self.known.push(key);
-        let value = self.map?.get(key).filter(|value| !value.is_null())?;
+        let value = self.options.get(key).filter(|value| !value.is_null())?;
         let read = read(value);
         if read.is_none() {
             let message = format!("{key:?} must be {expected}; KrakenD ignores anything else");
-            self.notes.error(format!("/{key}"), message);
+            self.notes.ignored(format!("/{key}"), message);
         }
         read
     }
@@ -65,24 +64,29 @@ impl<'o> Options<'o> {
         number.unwrap_or_default()
     }
 
+    /// The strings of a list; other items are skipped.
     pub fn texts(&mut self, key: &'static str) -> Vec<String> {
-        let texts = |value: &'o Value| -> Option<Vec<String>> {
-            let items = value.as_array()?.iter();
-            items.map(|item| item.as_str().map(str::to_owned)).collect()
-        };
-        let texts = self.read(key, "an array of strings", texts);
-        texts.unwrap_or_default()
+        let all_strings =
+            |value: &Value| value.as_array()?.iter().all(Value::is_string).then_some(());
+        self.read(key, "an array of strings", all_strings);
+        let items = self.options[key].as_array().into_iter().flatten();
+        items.filter_map(Value::as_str).map(str::to_owned).collect()
     }
 
+    /// The members of an object that are strings; others are skipped.
     pub fn renames(&mut self, key: &'static str) -> Vec<(String, String)> {
-        let pairs = |value: &'o Value| -> Option<Vec<(String, String)>> {
-            let members = value.as_object()?.iter();
-            let pair =
-                |(name, value): (&String, &Value)| Some((name.clone(), value.as_str()?.to_owned()));
-            members.map(pair).collect()
+        let all_strings = |value: &Value| {
+            value
+                .as_object()?
+                .values()
+                .all(Value::is_string)
+                .then_some(())
         };
-        let pairs = self.read(key, "an object of strings", pairs);
-        pairs.unwrap_or_default()
+        self.read(key, "an object of strings", all_strings);
+        let members = self.options[key].as_object().into_iter().flatten();
+        members
+            .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())))
+            .collect()
     }
 
     /// One that is read elsewhere.
@@ -94,19 +98,33 @@ impl<'o> Options<'o> {
         self.notes.error(format!("/{key}"), message);
     }
 
+    pub fn ignored(&mut self, key: &str, message: impl Into<String>) {
+        self.notes.ignored(format!("/{key}"), message);
+    }
+
     pub fn warn(&mut self, key: &str, message: impl Into<String>) {
         self.notes.warn(format!("/{key}"), message);
     }
 
     /// Tells of everything that nobody asked for.
     pub fn end(self) {
-        for name in self.map.into_iter().flat_map(Map::keys) {
-            let is_comment = name.starts_with(['@', '$', '_', '#']);
-            if !is_comment && !self.known.contains(&name.as_str()) {
-                let message =
-                    format!("{name:?} is not an option here, and KrakenD ignores it; remove it");
-                self.notes.warn(format!("/{name}"), message);
-            }
-        }
+        let names = OptionNames {
+            known: &self.known,
+            restricting: &[],
+        };
+        self.notes.unknown_options(self.options, &names);
     }
+}
+
+/// The options with their names in lower case, for namespaces that KrakenD reads with Go's JSON decoder. `null` counts as absent.
+pub fn lowercased(options: &Value) -> Value {
+    let Some(members) = options.as_object() else {
+        return options.clone();
+    };
+    let members = members.iter().filter(|(_, value)| !value.is_null());
+    Value::Object(
+        members
+            .map(|(name, value)| (name.to_lowercase(), value.clone()))
+            .collect(),
+    )
 }

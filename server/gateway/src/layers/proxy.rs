@@ -1,5 +1,6 @@
 //! `proxy`: how an endpoint's backends work together. These are its options; each way has a file of its own.
 
+use krakend_document::Syntax;
 use serde_json::Value;
 
 use super::Notes;
@@ -12,6 +13,8 @@ pub const NAMESPACE: &str = "proxy";
 
 const SEQUENTIAL: &str = "sequential";
 const PROPAGATED: &str = "sequential_propagated_params";
+const STRATEGY: &str = "strategy";
+const SANDBOXED: &str = "force_sandboxed_request";
 const SHADOW: &str = "shadow";
 const SHADOW_TIMEOUT: &str = "shadow_timeout";
 
@@ -20,6 +23,8 @@ const SHADOW_TIMEOUT: &str = "shadow_timeout";
 pub struct Options {
     /// One backend after the other, in the configuration's order.
     pub is_sequential: bool,
+    /// Whether every backend gets its own copy of the request body, whatever its method.
+    pub is_sandboxed: bool,
     /// Parts of earlier answers that every later backend gets, such as `resp0_token`.
     pub propagated: Vec<String>,
     /// Works on the merged answer.
@@ -33,8 +38,13 @@ impl Options {
         };
         let propagated = options.get(PROPAGATED).and_then(Value::as_array);
         let propagated = propagated.into_iter().flatten().filter_map(Value::as_str);
+        let is_v4 = endpoint.syntax == Syntax::V4;
         Options {
-            is_sequential: options.get(SEQUENTIAL) == Some(&Value::Bool(true)),
+            is_sequential: match options.get(STRATEGY).filter(|_| is_v4) {
+                Some(strategy) => strategy == SEQUENTIAL,
+                None => options[SEQUENTIAL] == true,
+            },
+            is_sandboxed: is_v4 && options[SANDBOXED] == true,
             propagated: propagated.map(str::to_owned).collect(),
             flatmap: Flatmap::of(options),
         }
@@ -51,10 +61,13 @@ pub fn shadow(backend: &crate::config::Backend) -> Option<Option<std::time::Dura
 
 /// At an endpoint.
 pub fn check(options: &Value, notes: &mut Notes) {
+    check_version_4_options(options, notes);
     proxy_static::check(options, notes);
     proxy_flatmap::check(options, notes);
     let mut options = Reader::new(options, notes);
     options.flag(SEQUENTIAL);
+    options.leave(STRATEGY);
+    options.flag(SANDBOXED);
     options.texts(PROPAGATED);
     if !matches!(options.text("combiner"), "" | "default") {
         let message = "the combiner is unknown, so KrakenD uses \"default\"; remove it";
@@ -63,6 +76,33 @@ pub fn check(options: &Value, notes: &mut Notes) {
     options.leave(proxy_static::NAME);
     options.leave(proxy_flatmap::NAME);
     options.end();
+}
+
+fn check_version_4_options(options: &Value, notes: &mut Notes) {
+    if notes.syntax == Syntax::V3 {
+        for name in [STRATEGY, SANDBOXED]
+            .into_iter()
+            .filter(|name| options.get(name).is_some())
+        {
+            notes.doubt(
+                format!("/{name}"),
+                format!("{name:?} is ignored in version 3; it needs \"version\": 4"),
+            );
+        }
+        return;
+    }
+    let message = match options.get(STRATEGY) {
+        None => return,
+        Some(strategy) if strategy == SEQUENTIAL => return,
+        Some(strategy) if strategy != "parallel" => {
+            "KrakenD CE calls the backends in parallel with this strategy; write \"parallel\" or \"sequential\""
+        }
+        Some(_) if options[SEQUENTIAL] == true => {
+            "the strategy \"parallel\" overrides \"sequential\": true; remove one of them"
+        }
+        Some(_) => return,
+    };
+    notes.doubt(format!("/{STRATEGY}"), message);
 }
 
 /// At a backend.

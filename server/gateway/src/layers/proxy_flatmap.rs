@@ -33,26 +33,33 @@ pub fn check(options: &Value, notes: &mut Notes) {
     let Some(operations) = filter.as_array() else {
         let message =
             "flatmap_filter must be a list of operations; otherwise KrakenD filters nothing";
-        return notes.error(format!("/{NAME}"), message);
+        return notes.ignored(format!("/{NAME}"), message);
     };
     for (at, operation) in operations.iter().enumerate() {
-        if let Some(why) = flaw(operation) {
-            notes.error(format!("/{NAME}/{at}"), why);
-        }
+        check_operation(operation, format!("/{NAME}/{at}"), notes);
     }
 }
 
-fn flaw(operation: &Value) -> Option<&'static str> {
-    let args = operation.get("args").and_then(Value::as_array);
+fn check_operation(operation: &Value, pointer: String, notes: &mut Notes) {
+    let args = operation["args"].as_array();
     let texts = args.is_some_and(|it| it.iter().all(Value::is_string));
     let count = args.map_or(0, Vec::len);
-    match operation.get("type").and_then(Value::as_str) {
-        Some("move" | "append") if count != 2 || !texts => {
-            Some("\"args\" must be two paths: source and destination")
+    let two_paths = "\"args\" must be two paths: source and destination";
+    let unknown = "KrakenD skips this operation: its \"type\" must be move, append or del";
+    match operation["type"].as_str().unwrap_or_default() {
+        // KrakenD panics on every response.
+        "move" | "append" if count < 2 || !texts => notes.error(pointer, two_paths),
+        "move" | "append" if count > 2 => notes.ignored(pointer, two_paths),
+        "del" if args.is_none() => notes.unprotected(
+            pointer,
+            "no field is deleted: \"args\" must be a list of paths",
+        ),
+        "del" if !texts => notes.error(pointer, "\"args\" must be a list of paths"),
+        "move" | "append" | "del" => {}
+        other if other.to_lowercase().starts_with("del") => {
+            notes.unprotected(pointer, format!("no field is deleted, because {unknown}"))
         }
-        Some("del") if !texts => Some("\"args\" must be a list of paths"),
-        Some("move" | "append" | "del") => None,
-        _ => Some("the operation's \"type\" must be move, append or del"),
+        _ => notes.ignored(pointer, unknown),
     }
 }
 
@@ -70,7 +77,11 @@ impl Flatmap {
                 _ => return None,
             })
         });
-        (!operations.is_empty()).then(|| Flatmap(read.collect()))
+        // Without any operation that has a type, KrakenD applies `allow` and `deny` instead.
+        let has_operation = operations
+            .iter()
+            .any(|operation| operation["type"].is_string());
+        has_operation.then(|| Flatmap(read.collect()))
     }
 
     /// An object or `null` in, an object or `null` out.

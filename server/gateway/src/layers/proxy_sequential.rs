@@ -53,7 +53,7 @@ pub fn wrap(
     endpoint_timeout: Duration,
 ) -> NextProxy {
     let reads = |backend: &Backend| matches!(backend.method.as_str(), "GET" | "HEAD");
-    let repeats_body = !backends.iter().all(|(backend, _)| reads(backend));
+    let repeats_body = options.is_sandboxed || !backends.iter().all(|(backend, _)| reads(backend));
     let steps = backends
         .into_iter()
         .enumerate()

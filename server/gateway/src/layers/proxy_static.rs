@@ -42,7 +42,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
     };
     if !options.get("data").is_some_and(Value::is_object) {
         let message = "static needs \"data\", an object; otherwise KrakenD adds nothing";
-        notes.error("/static", message);
+        notes.ignored("/static", message);
     }
     let names = STRATEGIES.map(|(name, _)| name);
     let strategy = options.get("strategy");
@@ -51,7 +51,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
             "the strategy is unknown, so KrakenD uses \"always\"; use one of {}",
             names.join(", ")
         );
-        notes.error("/static/strategy", message);
+        notes.ignored("/static/strategy", message);
     }
 }
 
@@ -119,7 +119,7 @@ impl Proxy for Static {
 }
 
 /// A value of the configuration: all numbers in it are floating to KrakenD, and `1.0` comes out as `1`.
-fn as_go_reads(value: &Value) -> Json {
+pub fn as_go_reads(value: &Value) -> Json {
     match value {
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();

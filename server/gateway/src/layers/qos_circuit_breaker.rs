@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::Value;
 
-use super::{Log, Notes, Place};
+use super::{Log, Notes, OptionNames, Place};
 use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -83,6 +83,17 @@ pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextP
 
 /// `None` where KrakenD has no breaker either.
 fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
+    let names = OptionNames {
+        known: &[
+            "interval",
+            "log_status_change",
+            "max_errors",
+            "name",
+            "timeout",
+        ],
+        restricting: &["max_errors"],
+    };
+    notes.unknown_options(options, &names);
     let mut number = |name: &str| {
         let value = options.get(name).filter(|value| !value.is_null());
         let number = value.map_or(Some(0.0), Value::as_f64);
@@ -90,18 +101,32 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
             let message = format!(
                 "{name} must be a number of at least 0, without a unit; KrakenD ignores anything else"
             );
-            notes.error(format!("/{name}"), message);
+            notes.ignored(format!("/{name}"), message);
         }
         number.unwrap_or_default() as u64
     };
     let (interval, timeout) = (number("interval"), number("timeout"));
     let max_errors = number("max_errors");
+    if options["max_errors"]
+        .as_f64()
+        .is_some_and(|errors| errors <= -1.0)
+    {
+        // KrakenD makes an unsigned number of it, which no backend reaches.
+        notes.mark_last_as_unprotected();
+        return None;
+    }
     let flag = |name| options.get(name).and_then(Value::as_bool) == Some(true);
     let name = options.get("name").and_then(Value::as_str);
     let tells = flag("log_status_change");
     if interval == 0 && timeout == 0 && max_errors == 0 && name.is_none_or(str::is_empty) && !tells
     {
-        notes.error("", "there are no options, so KrakenD has no circuit breaker here; set max_errors, interval and timeout");
+        notes.ignored("", "there are no usable options, so KrakenD has no circuit breaker here; set max_errors, interval and timeout");
+        if options
+            .as_object()
+            .is_none_or(|members| !members.is_empty())
+        {
+            notes.mark_last_as_unprotected();
+        }
         return None;
     }
     Some(Options {
@@ -306,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn options_without_effect_in_krakend_are_refused() {
+    fn options_without_effect_in_krakend_give_no_breaker_and_a_warning() {
         for options in [
             json!({}),
             json!([]),
@@ -314,8 +339,11 @@ mod tests {
             json!({"max_errors": -1}),
         ] {
             let mut notes = Notes::default();
-            read(&options, &mut notes);
-            assert!(notes.refused().is_err(), "{options}");
+            assert!(read(&options, &mut notes).is_none(), "{options}");
+            assert!(
+                notes.refused().is_ok() && !notes.found.is_empty(),
+                "{options}"
+            );
         }
     }
 }

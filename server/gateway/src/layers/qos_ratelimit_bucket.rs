@@ -67,7 +67,7 @@ impl Bucket {
     }
 }
 
-/// Reads options as KrakenD does: what it would take for no limit at all is an error.
+/// Reads options as KrakenD does: what it would take for no limit at all is a dropped protection.
 pub struct Options<'o> {
     map: Option<&'o Map<String, Value>>,
     pub notes: &'o mut Notes,
@@ -76,7 +76,7 @@ pub struct Options<'o> {
 impl<'o> Options<'o> {
     pub fn new(options: &'o Value, notes: &'o mut Notes) -> Self {
         if !options.is_object() {
-            notes.error(
+            notes.unprotected(
                 "",
                 "the limits must be an object; otherwise nothing is limited",
             );
@@ -87,7 +87,7 @@ impl<'o> Options<'o> {
 
     /// Said of limits that are not there though nothing is wrong.
     pub fn nothing_limited(&mut self, missing: &str) {
-        if self.notes.refused().is_ok() {
+        if !self.notes.found.iter().any(|note| note.drops_protection) {
             let message = format!("there is no {missing} above 0, so nothing is limited");
             self.notes.warn("", message);
         }
@@ -104,12 +104,20 @@ impl<'o> Options<'o> {
         };
         let number = value.as_f64();
         if number.is_none_or(|number| number < 0.0) {
-            let message = format!(
-                "{name} must be a number of at least 0, not a string; otherwise nothing is limited"
-            );
-            self.notes.error(format!("/{name}"), message);
+            let problem = format!("{name} must be a number of at least 0, not a string");
+            if name.ends_with("max_rate") {
+                self.notes.unprotected(
+                    format!("/{name}"),
+                    format!("{problem}; otherwise nothing is limited"),
+                );
+            } else {
+                self.notes.unprotected(
+                    format!("/{name}"),
+                    format!("{problem}; otherwise bursts are limited by the rate alone"),
+                );
+            }
         }
-        number.unwrap_or_default()
+        number.unwrap_or_default().max(0.0)
     }
 
     /// The time that rates are for; a second unless it says otherwise.
@@ -126,8 +134,8 @@ impl<'o> Options<'o> {
             Ok(every) if !every.is_zero() => every,
             Ok(_) => SECOND,
             Err(why) => {
-                let message = format!("every: {why}; the rates would apply per second");
-                self.notes.error("/every", message);
+                let message = format!("every: {why}; the rates apply per second");
+                self.notes.unprotected("/every", message);
                 SECOND
             }
         }

@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde_json::Value;
 
 use super::qos_ratelimit_bucket::{Bucket, LIMITED, Options, Rate};
-use super::{Notes, Place};
+use super::{Notes, OptionNames, Place};
 use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
 
 struct Limit {
@@ -32,6 +32,14 @@ pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy
 }
 
 fn read(options: &Value, notes: &mut Notes) -> Option<Rate> {
+    let known = &["capacity", "every", "max_rate"];
+    notes.unknown_options(
+        options,
+        &OptionNames {
+            known,
+            restricting: known,
+        },
+    );
     let mut options = Options::new(options, notes);
     let every = options.every().as_secs_f64();
     let per_second = options.number("max_rate") / every;

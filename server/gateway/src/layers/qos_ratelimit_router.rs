@@ -12,13 +12,37 @@ use serde_json::Value;
 
 use super::qos_ratelimit_bucket::{Bucket, LIMITED, Options, Rate};
 use super::qos_ratelimit_proxy::capacity_of;
-use super::{Failures, Notes, Place};
+use super::{Failures, Notes, OptionNames, Place};
 use crate::engine::{Body, NextResponder, Responder, Visit};
 
 /// Clients that one limit remembers. Beyond that those go first who came only once.
 const MAX_CLIENTS: usize = 200_000;
 /// KrakenD forgets clients that were quiet for so long.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
+
+const NAMES: OptionNames<'_> = OptionNames {
+    known: &[
+        "capacity",
+        "cleanup_period",
+        "cleanup_threads",
+        "client_capacity",
+        "client_max_rate",
+        "every",
+        "key",
+        "max_rate",
+        "num_shards",
+        "strategy",
+    ],
+    restricting: &[
+        "capacity",
+        "client_capacity",
+        "client_max_rate",
+        "every",
+        "key",
+        "max_rate",
+        "strategy",
+    ],
+};
 
 /// What the options ask for.
 #[derive(Debug, Default, PartialEq)]
@@ -82,6 +106,7 @@ fn read(options: &Value, notes: &mut Notes) -> Limits {
 
 impl Limits {
     pub(super) fn read(options: &Value, notes: &mut Notes, default: ClientCapacity) -> Self {
+        notes.unknown_options(options, &NAMES);
         let mut options = Options::new(options, notes);
         let every = options.every().max(Duration::from_secs(1));
         let all = options.number("max_rate") / every.as_secs_f64();
@@ -91,11 +116,12 @@ impl Limits {
         if all <= 0.0 && each <= 0.0 {
             options.nothing_limited("max_rate or client_max_rate");
         }
+        let has_client_capacity = client_capacity > 0;
         let client_capacity = match (client_capacity, default) {
             (0, ClientCapacity::AsInKrakendCe) if all < 1.0 => 1,
             (written, _) => capacity_of(written, each),
         };
-        if each >= 2.0 && options.number("client_capacity") == 0.0 && client_capacity == 1 {
+        if each >= 2.0 && !has_client_capacity && client_capacity == 1 {
             let message = "without a max_rate, KrakenD uses a client_capacity of 1 and refuses a client's simultaneous requests; set client_capacity";
             options.notes.warn("/client_max_rate", message);
         }
@@ -133,33 +159,37 @@ impl Limits {
 fn read_key(options: &mut Options<'_>) -> Option<Key> {
     let (strategy, key) = (options.text("strategy"), options.text("key"));
     let header = || HeaderName::from_bytes(key.as_bytes());
-    let (pointer, message) = match strategy.to_lowercase().as_str() {
+    let identifier = match strategy.to_lowercase().as_str() {
         "ip" if key.is_empty() => return Some(Key::Ip(None)),
-        "ip" => match header() {
-            Ok(header) => return Some(Key::Ip(Some(header))),
-            Err(_) => ("/key", format!("{key:?} is not a valid header name")),
-        },
+        "ip" => {
+            if header().is_err() {
+                options.notes.ignored(
+                    "/key",
+                    format!("{key:?} is not a valid header name, so KrakenD ignores it"),
+                );
+            }
+            return Some(Key::Ip(header().ok()));
+        }
         "header" => match header() {
             Ok(header) => return Some(Key::Header(header)),
-            Err(_) => (
-                "/key",
-                "key must name the header that identifies clients; otherwise every request is refused".to_owned(),
-            ),
+            Err(_) => "header",
         },
-        "param" if key.is_empty() => (
-            "/key",
-            "key must name the parameter that identifies clients; otherwise every request is refused".to_owned(),
-        ),
+        "param" if key.is_empty() => "parameter",
         "param" => return Some(Key::Param(key)),
         _ => {
             let message =
                 "strategy must be \"ip\", \"header\" or \"param\"; otherwise no client is limited";
             options.notes.doubt("/strategy", message);
+            options.notes.mark_last_as_unprotected();
             return None;
         }
     };
-    options.notes.error(pointer, message);
-    None
+    let message = format!(
+        "key must name the {identifier} that identifies clients; otherwise every request is refused"
+    );
+    options.notes.ignored("/key", message);
+    // No request has a parameter without a name.
+    Some(Key::Param(String::new()))
 }
 
 impl Limit {
@@ -295,29 +325,22 @@ mod tests {
     }
 
     #[test]
-    fn options_with_which_krakend_would_limit_nobody_are_refused() {
+    fn options_that_weaken_a_limit_are_dropped_protections() {
         for options in [
             json!([]),
             json!({"max_rate": "50"}),
+            json!({"max_rat": 50}),
             json!({"max_rate": 50, "capacity": -1}),
             json!({"max_rate": 50, "every": "minute"}),
             json!({"max_rate": 50, "every": 60}),
-            json!({"client_max_rate": 5, "strategy": "header"}),
-            json!({"client_max_rate": 5, "strategy": "param"}),
-        ] {
-            let mut notes = Notes::default();
-            read(&options, &mut notes);
-            assert!(notes.refused().is_err(), "{options}");
-        }
-        // KrakenD serves with it, and limits nobody.
-        for options in [
             json!({"client_max_rate": 5}),
             json!({"client_max_rate": 5, "strategy": "user"}),
         ] {
             let mut notes = Notes::default();
             read(&options, &mut notes);
+            assert!(notes.refused().is_ok(), "{options}");
             assert!(
-                notes.refused().is_ok() && !notes.found.is_empty(),
+                notes.found.iter().any(|note| note.drops_protection),
                 "{options}"
             );
         }

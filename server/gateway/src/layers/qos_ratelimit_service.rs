@@ -43,20 +43,13 @@ mod tests {
     }
 
     #[test]
-    fn redis_and_bad_options_are_refused_for_the_embedded_gateway_only() {
-        for (extra, code) in [
-            (
-                r#""qos/ratelimit/service/redis": {"max_rate": 5}"#,
-                "enterprise-namespace",
-            ),
-            (
-                r#""qos/ratelimit/service": {"max_rate": "5"}"#,
-                "bad-option",
-            ),
-        ] {
-            assert!(found(extra, Strictness::Strict).contains(&(Severity::Error, code)));
-            assert!(found(extra, Strictness::Lenient).contains(&(Severity::Warning, code)));
-        }
+    fn redis_is_refused_for_the_embedded_gateway_only_and_a_bad_option_is_a_warning() {
+        let redis = r#""qos/ratelimit/service/redis": {"max_rate": 5}"#;
+        let code = "enterprise-namespace";
+        assert!(found(redis, Strictness::Strict).contains(&(Severity::Error, code)));
+        assert!(found(redis, Strictness::Lenient).contains(&(Severity::Warning, code)));
+        let text = r#""qos/ratelimit/service": {"max_rate": "5"}"#;
+        assert!(found(text, Strictness::Strict).contains(&(Severity::Warning, "bad-option")));
     }
 
     #[test]

@@ -11,10 +11,33 @@ use futures::future::BoxFuture;
 use http::header::USER_AGENT;
 use http::{Response, StatusCode};
 use regex::bytes::RegexSet;
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Notes, Options, Place};
+use super::options::lowercased;
+use super::{Notes, OptionNames, Place};
 use crate::engine::{Body, NextResponder, Responder, Visit, render};
+
+const NAMES: OptionNames<'_> = OptionNames {
+    known: &[
+        "allow",
+        "cache_size",
+        "deny",
+        "empty_user_agent_is_bot",
+        "patterns",
+    ],
+    restricting: &["deny", "empty_user_agent_is_bot", "patterns"],
+};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Written {
+    allow: Vec<String>,
+    deny: Vec<String>,
+    patterns: Vec<String>,
+    cache_size: f64,
+    empty_user_agent_is_bot: bool,
+}
 
 struct BotDetector {
     rules: Rules,
@@ -33,35 +56,53 @@ pub fn check(options: &Value, notes: &mut Notes) {
 }
 
 pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
-    let rules = Rules::read(options, &mut Notes::default());
-    let rules = rules.ok_or("a pattern is invalid")?;
-    Ok(Arc::new(BotDetector { rules, next }))
+    let mut notes = Notes::default();
+    let rules = Rules::read(options, &mut notes);
+    notes.refused()?;
+    Ok(match rules {
+        Some(rules) => Arc::new(BotDetector { rules, next }),
+        None => next,
+    })
 }
 
 impl Rules {
-    /// `None` where not all patterns can be read: KrakenD then lets every bot in.
+    /// `None` where the options cannot be read: KrakenD then lets every bot in.
     fn read(options: &Value, notes: &mut Notes) -> Option<Self> {
-        let mut options = Options::new(options, notes);
-        let names = |names: Vec<String>| names.into_iter().map(String::into_bytes).collect();
-        let (allowed, denied) = (names(options.texts("allow")), names(options.texts("deny")));
-        let denies_nobody = options.flag("empty_user_agent_is_bot");
-        if options.number("cache_size") < 0 {
-            options.error(
-                "cache_size",
+        let options = lowercased(options);
+        notes.unknown_options(&options, &NAMES);
+        let written = match Written::deserialize(&options) {
+            Ok(written) if options.is_object() => written,
+            result => {
+                let why = result.map_or_else(
+                    |error| error.to_string(),
+                    |_| "they must be an object".to_owned(),
+                );
+                notes.unprotected(
+                    "",
+                    format!("KrakenD cannot read these options, and lets every bot in: {why}"),
+                );
+                return None;
+            }
+        };
+        if written.cache_size <= -1.0 {
+            notes.unprotected(
+                "/cache_size",
                 "cache_size is negative, so KrakenD lets every bot in; remove it",
             );
+            return None;
         }
-        let patterns = RegexSet::new(options.texts("patterns"));
-        if let Err(error) = &patterns {
-            let message = format!("a pattern is invalid, so KrakenD lets every bot in: {error}");
-            options.error("patterns", message);
-        }
-        options.end();
+        let patterns = RegexSet::new(written.patterns).map_err(|error| {
+            notes.error(
+                "/patterns",
+                format!("a pattern is invalid, so KrakenD lets every bot in: {error}"),
+            );
+        });
+        let names = |names: Vec<String>| names.into_iter().map(String::into_bytes).collect();
         Some(Rules {
-            allowed,
-            denied,
+            allowed: names(written.allow),
+            denied: names(written.deny),
             patterns: patterns.ok()?,
-            denies_nobody,
+            denies_nobody: written.empty_user_agent_is_bot,
         })
     }
 
@@ -110,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_krakend_let_every_bot_in_is_refused() {
+    fn what_makes_krakend_let_every_bot_in_is_refused_or_a_dropped_protection() {
         for options in [
             json!({"patterns": ["("]}),
             json!({"deny": "bad"}),
@@ -118,7 +159,13 @@ mod tests {
         ] {
             let mut notes = Notes::default();
             check(&options, &mut notes);
-            assert!(notes.found.iter().any(|note| note.is_error()), "{options}");
+            assert!(
+                notes
+                    .found
+                    .iter()
+                    .any(|note| note.is_error() || note.drops_protection),
+                "{options}"
+            );
         }
     }
 }

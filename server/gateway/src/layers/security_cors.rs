@@ -87,6 +87,9 @@ pub fn wrap(
     next: NextResponder,
     place: &Place<'_>,
 ) -> Result<NextResponder, String> {
+    if !options.is_object() {
+        return Ok(next);
+    }
     let rules = Rules::read(options, &mut Notes::default());
     let log = NamedLog::new(place.log, "[CORS]");
     Ok(Arc::new(Cors { rules, log, next }))
@@ -94,6 +97,12 @@ pub fn wrap(
 
 impl Rules {
     fn read(options: &Value, notes: &mut Notes) -> Self {
+        if !options["max_age"].is_string() && !options["max_age"].is_null() {
+            notes.error(
+                "/max_age",
+                "KrakenD crashes at startup unless max_age is a string; use a value like \"12h\"",
+            );
+        }
         let mut options = Options::new(options, notes);
         let (origins, methods) = (
             options.texts("allow_origins"),
@@ -107,7 +116,7 @@ impl Rules {
             age => match nanoseconds(age) {
                 Ok(age) => age / 1_000_000_000,
                 Err(why) => {
-                    options.error("max_age", why);
+                    options.ignored("max_age", why);
                     0
                 }
             },
@@ -358,8 +367,8 @@ mod tests {
     }
 
     #[test]
-    fn what_would_let_everybody_in_by_mistake_is_refused() {
-        for (options, errors) in [
+    fn what_would_let_everybody_in_by_mistake_is_a_warning() {
+        for (options, warnings) in [
             (json!({"allow_origins": "http://a.com"}), 1),
             (json!({"allow_credentials": "true", "max_age": "12"}), 2),
             (
@@ -369,8 +378,8 @@ mod tests {
         ] {
             let mut notes = Notes::default();
             check(&options, &mut notes);
-            let found = notes.found.iter().filter(|note| note.is_error()).count();
-            assert_eq!(found, errors, "{options}");
+            assert!(notes.refused().is_ok(), "{options}");
+            assert_eq!(notes.found.len(), warnings, "{options}");
         }
     }
 }

@@ -82,7 +82,7 @@ impl Rules {
         for name in options.texts("host_proxy_headers") {
             match name.parse::<HeaderName>() {
                 Ok(name) => rules.host_headers.push(name),
-                Err(_) => options.error(
+                Err(_) => options.ignored(
                     "host_proxy_headers",
                     format!("{name:?} is not a valid header name"),
                 ),
@@ -91,7 +91,7 @@ impl Rules {
         for (name, value) in options.renames("ssl_proxy_headers") {
             match (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
                 (Ok(name), Ok(value)) => rules.secure_headers.push((name, value)),
-                _ => options.error(
+                _ => options.ignored(
                     "ssl_proxy_headers",
                     format!("{name:?} is not a valid header name"),
                 ),
@@ -155,10 +155,15 @@ impl Rules {
                 options.text("referrer_policy"),
             ),
         ] {
-            match value.parse::<HeaderValue>() {
+            // Go writes line breaks in a header as spaces.
+            match value
+                .replace(['\r', '\n'], " ")
+                .trim()
+                .parse::<HeaderValue>()
+            {
                 Ok(_) if value.is_empty() => {}
                 Ok(value) => self.headers.push((name, value)),
-                Err(_) => options.error(key, format!("{value:?} is not a valid header value")),
+                Err(_) => options.ignored(key, format!("{value:?} is not a valid header value")),
             }
         }
     }

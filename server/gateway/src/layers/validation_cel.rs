@@ -38,17 +38,17 @@ static LANGUAGE: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
 
 pub fn check(options: &Options, notes: &mut Notes) {
     let Some(all) = options.as_array() else {
-        return notes.error(
+        return notes.unprotected(
             "",
-            "the options must be a list of objects with a \"check_expr\"",
+            "nothing is checked: the options must be a list of objects with a \"check_expr\"",
         );
     };
     for (at, one) in all.iter().enumerate() {
         let pointer = format!("/{at}/check_expr");
         let Some(source) = one.get("check_expr").and_then(Options::as_str) else {
-            notes.error(
+            notes.unprotected(
                 format!("/{at}"),
-                "it has no \"check_expr\", which must be a string",
+                "this entry checks nothing: it has no \"check_expr\", which must be a string",
             );
             continue;
         };
@@ -58,9 +58,9 @@ pub fn check(options: &Options, notes: &mut Notes) {
             .iter()
             .any(|of| source.contains(of))
         {
-            notes.error(
+            notes.unprotected(
                 pointer,
-                "it mentions no request, response or token (req_…, resp_…, JWT), so KrakenD never evaluates it",
+                "the expression mentions no request, response or token (req_…, resp_…, JWT), so KrakenD never evaluates it",
             );
         }
     }

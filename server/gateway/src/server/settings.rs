@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use krakend_document::short_namespace;
 use serde_json::{Map, Value};
 
 use super::session::Limits;
 use super::tls::{Tls, TlsSettings};
-use crate::config::{parse_duration, short_namespace};
+use crate::config::parse_duration;
 use crate::tls::{TlsError, is_true};
 
 /// hyper's own limit of a request's head, and the least that it takes.
@@ -79,9 +80,14 @@ impl Port {
 }
 
 fn router(root: &Map<String, Value>) -> Option<&Map<String, Value>> {
-    let mut namespaces = root.get("extra_config")?.as_object()?.iter();
-    let router = namespaces.find(|(name, _)| short_namespace(name) == "router");
-    router?.1.as_object()
+    let namespaces = root.get("extra_config")?.as_object()?;
+    let by_any_name = namespaces
+        .iter()
+        .find(|(name, _)| short_namespace(name) == "router");
+    namespaces
+        .get("router")
+        .unwrap_or(by_any_name?.1)
+        .as_object()
 }
 
 #[cfg(test)]

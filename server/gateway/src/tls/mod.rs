@@ -1,8 +1,10 @@
 //! What a gateway's port and its calls to backends have in common in TLS.
 
+mod file_check;
 mod files;
 mod spoken;
 
+pub use file_check::check_files;
 pub use files::{Stamps, certificates, certified, named};
 #[cfg(test)]
 pub use spoken::Version;

@@ -12,14 +12,18 @@ mod collector;
 mod compare;
 mod content;
 mod documents;
+mod graphql;
 mod integration;
 mod markup;
 mod meant;
+mod mistakes;
 mod options;
 #[path = "../port/mod.rs"]
 mod port;
 mod requests;
+mod route_conflicts;
 mod run;
+mod scripted;
 mod sides;
 mod skeletons;
 mod tokens;

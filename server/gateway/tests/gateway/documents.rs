@@ -25,7 +25,7 @@ const EDITION: &str = "of the Enterprise edition";
 const PORT: Answer = Refused("an unsubstituted variable: `$PORT`");
 
 /// A file, the answer of a fleet of KrakenDs, and that of a fleet of embedded gateways.
-const CASES: [(&str, Answer, Answer); 23] = [
+const CASES: [(&str, Answer, Answer); 26] = [
     ("client-address.json", Taken, Taken),
     ("comment-hash.json", COMMENTS, COMMENTS),
     ("comment-slashes.json", COMMENTS, COMMENTS),
@@ -52,7 +52,7 @@ const CASES: [(&str, Answer, Answer); 23] = [
     (
         "near-miss-token-check.json",
         Warned("so nothing is checked; did you mean \"auth/validator\"?"),
-        Refused("did you mean \"auth/validator\"?"),
+        Warned("did you mean \"auth/validator\"?"),
     ),
     (
         "no-op-misspelt.json",
@@ -67,7 +67,7 @@ const CASES: [(&str, Answer, Answer); 23] = [
     (
         "old-name-allow.json",
         Warned("was renamed to \"allow\" in version 3"),
-        Refused("was renamed to \"allow\" in version 3"),
+        Warned("was renamed to \"allow\" in version 3"),
     ),
     (
         "old-name-headers.json",
@@ -79,9 +79,20 @@ const CASES: [(&str, Answer, Answer); 23] = [
         Warned("was renamed to \"input_query_strings\" in version 3"),
         Warned("was renamed to \"input_query_strings\" in version 3"),
     ),
+    (
+        "options-endpoint.json",
+        Warned("skips this endpoint"),
+        Warned("skips this endpoint"),
+    ),
     ("parameter-in-file-name.json", Taken, Taken),
+    ("plugin-unused.json", Taken, Warned("has no effect")),
     ("port-as-text.json", Taken, Taken),
     ("tls.json", Taken, Taken),
+    (
+        "unrendered-env.json",
+        Warned("FC_ENABLE=1"),
+        Warned("FC_ENABLE=1"),
+    ),
     (
         "variable-host.json",
         Warned("an unsubstituted variable: `$B_HOST`"),
@@ -148,7 +159,11 @@ fn a_fleet_of_krakends_takes_what_krakend_takes_and_refuses_what_it_refuses() {
             .output()
             .expect("KrakenD runs");
         let ours = judge(&file, Strictness::Lenient);
-        if run.status.success() == ours.has_errors() {
+        // KrakenD's check compiles no Lua, and the skeletons' scripts are placeholders.
+        let is_refused = ours
+            .errors()
+            .any(|it| !it.message.contains("is not valid Lua"));
+        if run.status.success() == is_refused {
             let theirs = String::from_utf8_lossy(&run.stderr).into_owned();
             differences.push(format!(
                 "{}\nours: {ours}\ntheirs: {theirs}",

@@ -29,4 +29,5 @@ mod together;
 mod tokens;
 mod told_errors;
 mod traces;
+mod version_4;
 mod wire;

@@ -66,10 +66,14 @@ async fn a_request_in_flight_ends_on_the_configuration_it_began_with() {
 async fn a_configuration_that_cannot_run_changes_nothing() {
     let backend = Backend::start().await;
     let gateway = Gateway::start(&backend, &version("v1"));
-    let document = br#"{"version": 3, "host": ["h:80"], "plugin": {"folder": "x"}}"#;
+    let document =
+        br#"{"version": 3, "host": ["h:80"], "extra_config": {"plugin/http-server": {}}}"#;
     let (config, _) =
         krakend_gateway::parse(document, krakend_gateway::Strictness::Lenient).unwrap();
     let error = gateway.engine.apply(Arc::new(config)).unwrap_err();
-    assert!(error.to_string().contains("\"plugin\""), "{error}");
+    assert!(
+        error.to_string().contains("\"plugin/http-server\""),
+        "{error}"
+    );
     assert_eq!(gateway.get("/x").await.status, 200);
 }

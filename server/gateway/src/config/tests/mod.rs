@@ -1,6 +1,10 @@
 //! Documents as a whole; the single refusals are in `places`.
 
+mod files;
 mod places;
+mod protections;
+mod routes;
+mod versions;
 
 use super::*;
 
@@ -56,6 +60,14 @@ fn refused(document: &str, code: &str, pointer: &str, line: usize, column: usize
         "{document}"
     );
     assert!(parse(document.as_bytes(), Strictness::Strict).is_err());
+}
+
+/// As [`refused`], for a mistake that KrakenD starts with.
+#[track_caller]
+fn warned(document: &str, code: &str, pointer: &str, line: usize, column: usize) {
+    let expected = (code, pointer.to_owned(), line, column);
+    assert_eq!(only(document, Strictness::Strict), expected, "{document}");
+    assert!(parse(document.as_bytes(), Strictness::Strict).is_ok());
 }
 
 #[test]
@@ -114,7 +126,7 @@ fn an_oversized_document_is_refused_unread() {
 }
 
 #[test]
-fn the_version_must_be_there_and_be_three() {
+fn the_version_must_be_there_and_be_supported() {
     refused("{}", "missing-version", "", 1, 1);
     refused(
         "{\n \"version\": 2}",
@@ -137,7 +149,7 @@ fn a_fleet_of_krakends_hears_only_of_what_krakend_may_not_know_and_the_engine_re
     );
     let (config, report) = parse(good.as_bytes(), Strictness::Lenient).unwrap();
     assert_eq!(report.to_string(), "");
-    assert_eq!(config.unsupported.len(), 3);
+    assert_eq!(config.unsupported.len(), 2);
     let text = document(
         ", \"extra_config\": {\"my/plugin\": {}}",
         ", \"output_encoding\": \"xlm\"",
@@ -153,11 +165,8 @@ fn a_fleet_of_krakends_hears_only_of_what_krakend_may_not_know_and_the_engine_re
             "unsupported-value"
         ]
     );
-    assert_eq!(config.unsupported.len(), 2);
-    assert_eq!(
-        check(text.as_bytes(), Strictness::Strict).errors().count(),
-        2
-    );
+    assert!(config.unsupported.is_empty());
+    assert!(!check(text.as_bytes(), Strictness::Strict).has_errors());
 }
 
 #[test]
@@ -172,7 +181,7 @@ fn the_router_and_telemetry_are_understood_by_short_and_long_names() {
         "",
         "",
     );
-    refused(
+    warned(
         &bad,
         "bad-option",
         "/extra_config/router/trusted_proxies",
@@ -192,7 +201,9 @@ fn a_slip_gets_advice() {
         "{report}"
     );
     assert!(
-        report.to_string().starts_with("line 3, column 25: error:"),
+        report
+            .to_string()
+            .starts_with("line 3, column 25: warning:"),
         "{report}"
     );
 }
@@ -212,7 +223,7 @@ fn an_older_document_gets_one_line_with_the_way_out() {
 fn one_missing_feature_in_many_places_is_one_line_with_their_number() {
     let endpoint = |at| {
         format!(
-            "{{\"endpoint\": \"/{at}\", \"extra_config\": {{\"plugin/http-server\": {{}}}}, \"backend\": [{{\"url_pattern\": \"/\", \"extra_config\": {{\"plugin/http-client\": {{}}}}, \"host\": [\"h{at}\"]}}]}}"
+            "{{\"endpoint\": \"/{at}\", \"extra_config\": {{\"plugin/req-resp-modifier\": {{}}}}, \"backend\": [{{\"url_pattern\": \"/\", \"extra_config\": {{\"plugin/http-client\": {{}}}}, \"host\": [\"h{at}\"]}}]}}"
         )
     };
     let endpoints: Vec<_> = (0..300).map(endpoint).collect();
@@ -255,7 +266,11 @@ fn checking_a_document_without_line_breaks_takes_time_in_proportion_to_its_lengt
         let endpoints: Vec<_> = (0..endpoints).map(endpoint).collect();
         let text = format!("{{\"version\":3,\"endpoints\":[{}]}}", endpoints.join(","));
         let begun = std::time::Instant::now();
-        assert!(check(text.as_bytes(), Strictness::Strict).has_errors());
+        assert!(
+            !check(text.as_bytes(), Strictness::Strict)
+                .findings
+                .is_empty()
+        );
         begun.elapsed()
     };
     // The shortest of some: whoever else runs here must not count.

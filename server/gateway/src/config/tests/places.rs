@@ -1,4 +1,4 @@
-//! Every refusal of a value or key, with its code and its place.
+//! Every refusal of, or warning about, a value or key, with its code and its place.
 
 use super::*;
 
@@ -25,23 +25,23 @@ fn values_of_the_service_are_judged_where_they_stand() {
         1,
         52,
     );
-    refused(
+    warned(
         &document(", \"timeout\": 2", "", ""),
         "wrong-type",
         "/timeout",
         1,
         52,
     );
-    refused(
+    warned(
         &document(", \"endpoint\": []", "", ""),
         "unknown-key",
         "/endpoint",
         1,
         41,
     );
-    refused(
+    warned(
         &document(", \"plugin\": {\"folder\": \"x\"}", "", ""),
-        "unsupported-key",
+        "ignored-key",
         "/plugin",
         1,
         41,
@@ -57,14 +57,14 @@ fn values_of_the_service_are_judged_where_they_stand() {
 
 #[test]
 fn values_of_an_endpoint_are_judged_where_they_stand() {
-    refused(
+    warned(
         &document("", ", \"method\": \"FETCH\"", ""),
         "bad-method",
         "/endpoints/0/method",
         3,
         35,
     );
-    refused(
+    warned(
         &document("", ", \"time_out\": \"1s\"", ""),
         "unknown-key",
         "/endpoints/0/time_out",
@@ -78,14 +78,14 @@ fn values_of_an_endpoint_are_judged_where_they_stand() {
         3,
         25,
     );
-    refused(
+    warned(
         &document("", ", \"cache_ttl\": \"-1s\"", ""),
         "bad-duration",
         "/endpoints/0/cache_ttl",
         3,
         38,
     );
-    refused(
+    warned(
         &document(
             "",
             ", \"extra_config\": {\"qos/ratelimit/router\": {\"max_rate\": \"1\"}}",
@@ -94,7 +94,7 @@ fn values_of_an_endpoint_are_judged_where_they_stand() {
         "bad-option",
         "/endpoints/0/extra_config/qos~1ratelimit~1router/max_rate",
         3,
-        79,
+        67,
     );
 }
 
@@ -108,14 +108,14 @@ fn values_of_a_backend_are_judged_where_they_stand() {
         4,
         44,
     );
-    refused(
+    warned(
         &document("", "", ", \"extra_config\": {\"proxy\": {\"shadow\": 1}}"),
         "bad-option",
         &format!("{inner}/extra_config/proxy/shadow"),
         4,
         72,
     );
-    refused(
+    warned(
         &document("", "", ", \"encoding\": \"no-op\""),
         "no-op-mismatch",
         &format!("{inner}/encoding"),
@@ -129,7 +129,7 @@ fn values_of_a_backend_are_judged_where_they_stand() {
         4,
         45,
     );
-    refused(
+    warned(
         &document("", "", ", \"extra_config\": {\"telemetri/x\": {}}"),
         "unknown-namespace",
         &format!("{inner}/extra_config/telemetri~1x"),
@@ -155,7 +155,7 @@ fn an_endpoint_needs_a_path_and_a_backend_and_better_has_a_host() {
         2,
         31,
     );
-    refused(
+    warned(
         &endpoints("{\"backend\": [{\"url_pattern\": \"/\", \"host\": [\"h:80\"]}]}"),
         "missing-path",
         "/endpoints/0",
@@ -189,7 +189,7 @@ fn a_parameter_must_be_defined_and_a_whole_segment() {
         29,
     );
     let text = document("", "", "").replace("/a/{id}", "/a/x{id}");
-    refused(&text, "bad-path", "/endpoints/0/endpoint", 3, 2);
+    warned(&text, "bad-path", "/endpoints/0/endpoint", 3, 2);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use super::sealed::FileKey;
 use super::set::{KeyName, KeySet};
 use super::sign::SigningKey;
 use super::verify::VerifyingKey;
-use crate::layers::{NamedLog, Notes, Place};
+use crate::layers::{Log, NamedLog, Notes, Place, ReadFile};
 
 /// Keys for whoever does not ask for a cache. KrakenD fetches them for every request then.
 const UNCACHED: Duration = Duration::from_secs(10);
@@ -123,6 +123,47 @@ impl KeyOptions {
             true => Ok(uri),
             false => Err("jwk_url is not a valid URL".to_owned()),
         }
+    }
+
+    /// Notes missing and broken files, and returns the local key set if there is a usable one.
+    pub fn check_files(&self, read: ReadFile<'_>, notes: &mut Notes) -> Option<KeySet> {
+        const POINTER: &str = "/jwk_local_path";
+        let path = &self.jwk_local_path;
+        if !self.disable_jwk_security && !self.jwk_url.starts_with("https://") {
+            return None;
+        }
+        if path.is_empty() {
+            if !self.jwk_local_ca.is_empty() {
+                notes.read_file("/jwk_local_ca", &self.jwk_local_ca, read);
+            }
+            return None;
+        }
+        let mut text = notes.read_file(POINTER, path, read)?;
+        if !self.secret_url.is_empty() {
+            let Some(decrypted) = self.file_key(&mut Notes::default())?.open(text) else {
+                notes.broken(
+                    POINTER,
+                    format!("{path} was not encrypted with the key in cypher_key"),
+                );
+                return None;
+            };
+            text = decrypted;
+        }
+        let set = KeySet::read(&text, &NamedLog::new(&Arc::new(Log::none()), ""));
+        if set.is_err() {
+            // The parser's own message could quote a key.
+            let message =
+                format!("{path} is not a key set; it must hold JSON such as {{\"keys\": […]}}");
+            match serde_json::from_slice::<serde_json::Value>(&text) {
+                // KrakenD reads an object without keys as an empty set.
+                Ok(value) if value.is_object() && value["keys"].is_null() => {
+                    notes.error(POINTER, message)
+                }
+                Ok(_) => notes.broken(POINTER, message),
+                Err(error) => notes.broken(POINTER, format!("{message} ({error})")),
+            }
+        }
+        set.ok()
     }
 
     /// Opens the source; a file is read here, once. Where KrakenD finds no keys, none is known, and nobody gets in.

@@ -74,10 +74,10 @@ fn read_options(options: &Value, notes: &mut Notes) -> Option<(Size, Vec<String>
     if written.token_keys.is_empty() {
         let message =
             "without token_keys no token ever counts as revoked; name claims such as \"jti\"";
-        notes.error("/token_keys", message);
+        notes.unprotected("/token_keys", message);
     }
     if written.port == 0 {
-        notes.error(
+        notes.ignored(
             "/port",
             "without a port tokens cannot be revoked; set one, for example 1234",
         );
@@ -236,14 +236,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_that_revoke_nothing_are_refused() {
+    fn filters_that_revoke_nothing_are_reported() {
         let good = json!({"N": 1000, "P": 0.001, "hash_name": "optimal", "TTL": 60, "port": 1234, "token_keys": ["jti"]});
         let is_good = |name: &str, value: Value| {
             let mut options = good.clone();
             options[name] = value;
             let mut notes = Notes::default();
             check(&options, &mut notes);
-            notes.refused().is_ok()
+            notes.found.is_empty()
         };
         assert!(is_good("N", json!(1000)));
         for (name, value) in [

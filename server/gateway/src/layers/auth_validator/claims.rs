@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use krakend_document::Syntax;
 use serde_json::{Map, Value};
 
 use super::denied::Denied;
@@ -11,22 +12,77 @@ pub type Claims = Map<String, Value>;
 
 /// Where a claim is: a name, or one in each object on the way.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClaimPath(Vec<String>);
+pub struct ClaimPath {
+    steps: Vec<String>,
+    /// Whether a step can be a list index or `*`, as in KrakenD 3.0.
+    has_selectors: bool,
+}
 
 impl ClaimPath {
     pub fn flat(name: &str) -> Self {
-        ClaimPath(vec![name.to_owned()])
+        ClaimPath {
+            steps: vec![name.to_owned()],
+            has_selectors: false,
+        }
     }
 
     pub fn nested(name: &str) -> Self {
-        ClaimPath(name.split('.').map(str::to_owned).collect())
+        ClaimPath {
+            steps: name.split('.').map(str::to_owned).collect(),
+            has_selectors: false,
+        }
+    }
+
+    /// The path as a document of this syntax version means it.
+    pub fn in_syntax(self, syntax: Syntax) -> Self {
+        ClaimPath {
+            has_selectors: syntax == Syntax::V4,
+            ..self
+        }
     }
 
     fn find<'c>(&self, claims: &'c Claims) -> Option<&'c Value> {
-        let (first, rest) = self.0.split_first()?;
-        let first = claims.get(first)?;
-        rest.iter()
-            .try_fold(first, |value, name| value.as_object()?.get(name))
+        let (first, rest) = self.steps.split_first()?;
+        if !self.has_selectors {
+            return rest.iter().try_fold(claims.get(first)?, |value, name| {
+                value.as_object()?.get(name)
+            });
+        }
+        let mut matches = select_members(claims, first);
+        for step in rest {
+            matches = matches
+                .into_iter()
+                .flat_map(|value| select(value, step))
+                .collect();
+        }
+        // A path that matches several values counts as matching none.
+        match matches[..] {
+            [only] => Some(only),
+            _ => None,
+        }
+    }
+}
+
+/// The children of `value` that one step of a path selects.
+fn select<'c>(value: &'c Value, step: &str) -> Vec<&'c Value> {
+    match value {
+        Value::Object(members) => select_members(members, step),
+        Value::Array(items) if step == "*" => items.iter().collect(),
+        Value::Array(items) => step
+            .parse()
+            .ok()
+            .and_then(|index: usize| items.get(index))
+            .into_iter()
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn select_members<'c>(members: &'c Claims, step: &str) -> Vec<&'c Value> {
+    if step == "*" {
+        members.values().collect()
+    } else {
+        members.get(step).into_iter().collect()
     }
 }
 

@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::auth_keys::KeySource;
 use super::auth_revoker::Revoker;
 use super::validation_cel::TokenChecks;
-use super::{Log, Notes, Place};
+use super::{NamedLog, Notes, Place, ReadFile};
 use crate::config::{Endpoint, UrlPattern};
 use crate::engine::{Body, NextResponder, Params, Responder, Visit};
 use claims::{ClaimPath, Claims};
@@ -39,8 +39,7 @@ struct Validator {
     expressions: Option<TokenChecks>,
     /// The claims that backends' addresses hold, with their parameters.
     parameters: Vec<(ClaimPath, String)>,
-    endpoint: String,
-    log: Arc<Log>,
+    log: NamedLog,
     next: NextResponder,
 }
 
@@ -48,35 +47,47 @@ pub fn check(options: &Value, notes: &mut Notes) {
     Settings::read(options, notes);
 }
 
+pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+    if let Some(settings) = Settings::read(options, &mut Notes::default()) {
+        settings.keys.check_files(read, notes);
+    }
+}
+
 pub fn wrap(
     options: &Value,
     next: NextResponder,
     place: &Place<'_>,
 ) -> Result<NextResponder, String> {
-    let mut notes = Notes::default();
+    let mut notes = Notes::for_syntax(place.service.syntax);
     let settings = Settings::read(options, &mut notes);
     notes.refused()?;
     let settings = settings.ok_or("it has no algorithm")?;
     let expressions = place.endpoint.and_then(|it| it.extra.get("validation/cel"));
     Ok(Arc::new(Validator {
         revoker: Revoker::of(place),
-        log: place.log.clone(),
+        log: place.log_of("JWTValidator"),
         expressions: expressions
             .map(|it| TokenChecks::of(it, place.log_of("CEL")))
             .transpose()?
             .flatten(),
         keys: settings.keys.open(place)?,
         parameters: place.endpoint.map(parameters).unwrap_or_default(),
-        endpoint: place
-            .endpoint
-            .map_or_else(String::new, |it| it.endpoint.clone()),
         settings,
         next,
     }))
 }
 
 /// The service's own options tune a cache that all endpoints share; here they always do.
-pub fn check_service(_: &Value, _: &mut Notes) {}
+pub fn check_service(options: &Value, notes: &mut Notes) {
+    let endpoint_options = ["alg", "jwk_url", "jwk_local_path", "roles", "scopes"];
+    if endpoint_options
+        .iter()
+        .any(|name| options.get(name).is_some())
+    {
+        let message = "in the service, \"auth/validator\" only configures the key cache and checks no token; move it to each endpoint";
+        notes.unprotected("", message);
+    }
+}
 
 pub fn wrap_service(
     _: &Value,
@@ -178,10 +189,8 @@ impl Validator {
             Ok(()) => self.next.respond(visit).await,
             Err(denied) => {
                 if self.settings.tells_reasons {
-                    self.log.error(format_args!(
-                        "[ENDPOINT: {}][JWTValidator] Unable to validate the token: {denied}",
-                        self.endpoint
-                    ));
+                    self.log
+                        .error(format_args!("Unable to validate the token: {denied}"));
                 }
                 denied.response()
             }

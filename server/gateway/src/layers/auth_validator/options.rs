@@ -152,7 +152,7 @@ fn read_roles(written: &Written, notes: &mut Notes) -> Option<Wanted> {
         notes.warn("/roles_key", message);
     }
     let path = match is_nested && written.roles_key_is_nested {
-        true => ClaimPath::nested(key),
+        true => ClaimPath::nested(key).in_syntax(notes.syntax),
         false => ClaimPath::flat(key),
     };
     (!names.is_empty()).then_some(Wanted { path, names })
@@ -164,17 +164,18 @@ fn read_scopes(written: &Written, notes: &mut Notes) -> Option<Wanted> {
     }
     if written.scopes_key.is_empty() {
         let message = "without a scopes_key KrakenD checks no scopes; add \"scopes_key\": \"scope\", or the name of your claim";
-        notes.error("/scopes", message);
+        notes.unprotected("/scopes", message);
+        return None;
     }
     if !["", "any", "all"].contains(&written.scopes_matcher.as_str()) {
         let message = format!(
             "KrakenD treats the scopes_matcher {:?} as \"any\"; write \"any\" or \"all\"",
             written.scopes_matcher
         );
-        notes.error("/scopes_matcher", message);
+        notes.unprotected("/scopes_matcher", message);
     }
     Some(Wanted {
-        path: ClaimPath::nested(&written.scopes_key),
+        path: ClaimPath::nested(&written.scopes_key).in_syntax(notes.syntax),
         names: written.scopes.clone(),
     })
 }
@@ -188,12 +189,13 @@ fn read_propagation(written: &[Vec<String>], notes: &mut Notes) -> Vec<(ClaimPat
         };
         let (Some(header), Some(claim)) = (header, pair.first()) else {
             let message = "each entry needs a claim and a header, or a client's own header would get through; for example [\"sub\", \"x-user\"]";
-            notes.error(format!("/propagate_claims/{at}"), message);
+            notes.unprotected(format!("/propagate_claims/{at}"), message);
             continue;
         };
+        // KrakenD 3.0 splits a URL at its dots too, and then sends an empty header.
         let path = match claim.starts_with("http") {
             true => ClaimPath::flat(claim),
-            false => ClaimPath::nested(claim),
+            false => ClaimPath::nested(claim).in_syntax(notes.syntax),
         };
         to_headers.push((path, header));
     }

@@ -271,3 +271,23 @@ fn options_that_do_not_do_what_was_meant_are_told() {
         );
     }
 }
+
+#[test]
+fn claim_paths_of_version_4_take_indexes_and_wildcards_that_match_one_value() {
+    use krakend_document::Syntax;
+
+    let claims = json!({"groups": [{"name": "a"}, {"name": "b", "role": "admin"}], "app": {"0": {"id": "x"}}});
+    let claims = claims.as_object().unwrap();
+    for (path, in_3, in_4) in [
+        ("groups.1.name", None, Some("b")),
+        ("groups.2.name", None, None),
+        ("groups.*.role", None, Some("admin")),
+        ("groups.*.name", None, None),
+        ("*.*.id", None, Some("x")),
+        ("app.0.id", Some("x"), Some("x")),
+    ] {
+        let found = |syntax| value(claims, &ClaimPath::nested(path).in_syntax(syntax));
+        assert_eq!(found(Syntax::V3).as_deref(), in_3, "{path}");
+        assert_eq!(found(Syntax::V4).as_deref(), in_4, "{path}");
+    }
+}

@@ -52,7 +52,7 @@ pub fn refusal(error: &Error, part: Part, options: &Options) -> Refusal {
 }
 
 /// `<string>:3: text` as 3 and the text.
-fn line_of(text: &str) -> (Option<usize>, &str) {
+pub fn line_of(text: &str) -> (Option<usize>, &str) {
     let after = text.strip_prefix("<string>:");
     match after.and_then(|after| after.split_once(':')) {
         Some((line, said)) => (line.parse().ok(), said.trim()),

@@ -11,6 +11,7 @@ mod options;
 mod run;
 mod script;
 mod state;
+mod syntax_check;
 mod tree;
 mod values;
 
@@ -28,6 +29,7 @@ pub use options::{check, check_entry};
 use run::{Reply, Run};
 use script::{Moment, Script, lost};
 use state::Side;
+pub use syntax_check::check_files;
 
 use super::{Failures, NamedLog, Place};
 use crate::engine::{

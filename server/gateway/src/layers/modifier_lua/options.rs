@@ -6,7 +6,8 @@ use md5::{Digest as _, Md5};
 use serde_json::Value;
 
 use super::failure::Part;
-use crate::layers::Notes;
+use super::syntax_check;
+use crate::layers::{Notes, OptionNames};
 
 /// What a script of a configuration is.
 #[derive(Debug, Default)]
@@ -21,44 +22,92 @@ pub struct Options {
     pub skips_next: bool,
 }
 
-const TEXTS: [&str; 2] = ["pre", "post"];
-const FLAGS: [&str; 3] = ["live", "allow_open_libs", "skip_next"];
+const NAMES: OptionNames<'_> = OptionNames {
+    known: &[
+        "allow_open_libs",
+        "live",
+        "md5",
+        "post",
+        "pre",
+        "skip_next",
+        "sources",
+    ],
+    restricting: &["md5", "post", "pre", "sources"],
+};
 
 /// KrakenD ignores what has the wrong type, and then a script that was meant to run does not.
 pub fn check(options: &Value, notes: &mut Notes) {
-    let Some(options) = options.as_object() else {
-        return notes.error("", "the options of a script must be an object");
+    let Some(members) = options.as_object() else {
+        return notes.unprotected("", "no script runs: its options must be an object");
     };
-    for (name, value) in options {
-        let pointer = format!("/{name}");
-        let texts = |value: &Value| {
+    notes.unknown_options(options, &NAMES);
+    for (name, value) in members.iter().filter(|(_, value)| !value.is_null()) {
+        let is_file_list = || {
             value
                 .as_array()
                 .is_some_and(|all| all.iter().all(Value::is_string))
         };
         let expected = match name.as_str() {
-            name if TEXTS.contains(&name) && !value.is_string() => "text",
-            name if FLAGS.contains(&name) && !value.is_boolean() => "true or false",
-            "sources" if !texts(value) => "a list of files",
+            "pre" | "post" if !value.is_string() => "text",
+            "live" | "allow_open_libs" | "skip_next" if !value.is_boolean() => "true or false",
+            "sources" if !is_file_list() => "a list of files",
             "md5" if !value.is_object() => "an object with the checksum of each file",
-            name if TEXTS.contains(&name) || FLAGS.contains(&name) => continue,
-            "sources" | "md5" => continue,
-            _ if name.starts_with(['@', '$', '_', '#']) => continue,
-            _ => {
-                notes.warn(pointer, format!("{name:?} is not a script option"));
-                continue;
-            }
+            _ => continue,
         };
-        notes.error(pointer, format!("{name:?} must be {expected}"));
+        notes.ignored(
+            format!("/{name}"),
+            format!("{name:?} must be {expected}; KrakenD ignores anything else"),
+        );
+        if NAMES.restricting.contains(&name.as_str()) {
+            notes.mark_last_as_unprotected();
+        }
     }
-    for name in TEXTS {
-        let code = options.get(name).and_then(Value::as_str);
-        if let Some(Err(problem)) = code.map(super::state::compiles) {
+    for name in ["pre", "post"] {
+        if let Some(error) = options[name].as_str().and_then(syntax_check::compile_error) {
+            error.note(format!("/{name}"), "the script", notes);
+        }
+    }
+    for (file, expected) in checksums(options) {
+        let is_source = source_paths(options).any(|(_, path)| path == file);
+        if !is_source && check_md5(file, b"", expected).is_err() {
             notes.error(
-                format!("/{name}"),
-                format!("the script is not valid Lua: {problem}"),
+                "/md5",
+                format!(
+                    "{file:?} has a checksum but is not in \"sources\", so KrakenD runs no script"
+                ),
             );
         }
+    }
+}
+
+/// The paths in `sources`, with their indexes.
+pub fn source_paths(options: &Value) -> impl Iterator<Item = (usize, &str)> {
+    let paths = options["sources"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .enumerate();
+    paths.filter_map(|(index, path)| Some((index, path.as_str()?)))
+}
+
+/// The checksums that are verified, by path. Files that are read for each request have none.
+pub fn checksums(options: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    options["md5"]
+        .as_object()
+        .filter(|_| options["live"] != true)
+        .into_iter()
+        .flatten()
+}
+
+pub fn check_md5(file: &str, content: &[u8], expected: &Value) -> Result<(), String> {
+    let found: String = Md5::digest(content)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    if expected.as_str() == Some(&found) {
+        Ok(())
+    } else {
+        Err(format!("the md5 of {file:?} is {found}, not {expected}"))
     }
 }
 
@@ -90,21 +139,18 @@ impl Options {
                 .and_then(Value::as_bool)
                 .unwrap_or_default()
         };
-        let files = options.get("sources").and_then(Value::as_array);
-        let files = files.into_iter().flatten().filter_map(Value::as_str);
-        let sources = files.map(|file| Ok((file.to_owned(), read_file(file)?)));
-        let sources: Vec<_> = sources.collect::<Result<_, String>>()?;
-        let live = flag("live");
-        let sums = options.get("md5").and_then(Value::as_object);
-        for (file, expected) in sums.into_iter().flatten().filter(|_| !live) {
-            let content = sources.iter().find(|(name, _)| name == file);
-            let content = content.map_or("", |(_, content)| content);
-            let found = Md5::digest(content);
-            let found: String = found.iter().map(|byte| format!("{byte:02x}")).collect();
-            if expected.as_str() != Some(&found) {
-                return Err(format!("the md5 of {file:?} is {found}, not {expected}"));
+        let mut sources = Vec::new();
+        for (_, file) in source_paths(options) {
+            let content = read_bytes(file)?;
+            if let Some((_, expected)) = checksums(options).find(|(name, _)| *name == file) {
+                check_md5(file, &content, expected)?;
             }
+            sources.push((
+                file.to_owned(),
+                String::from_utf8_lossy(&content).into_owned(),
+            ));
         }
+        let live = flag("live");
         Ok(Options {
             sources,
             pre: text("pre").to_owned(),
@@ -164,9 +210,10 @@ impl Options {
     }
 }
 
+fn read_bytes(file: &str) -> Result<Vec<u8>, String> {
+    std::fs::read(file).map_err(|error| format!("the script {file:?} cannot be read: {error}"))
+}
+
 fn read_file(file: &str) -> Result<String, String> {
-    let content = std::fs::read(file);
-    let content =
-        content.map_err(|error| format!("the script {file:?} cannot be read: {error}"))?;
-    Ok(String::from_utf8_lossy(&content).into_owned())
+    Ok(String::from_utf8_lossy(&read_bytes(file)?).into_owned())
 }

@@ -117,6 +117,11 @@ impl Step {
                 let value = headers.get(from).cloned();
                 headers.insert(to, value.unwrap_or(HeaderValue::from_static("")));
             }
+            Step::SetId(name) if headers.get(name).is_none_or(HeaderValue::is_empty) => {
+                if let Ok(id) = HeaderValue::try_from(random_uuid()) {
+                    headers.insert(name, id);
+                }
+            }
             Step::DropHeaders(names) => names.iter().for_each(|name| {
                 // There is no request without a host.
                 if *name != HOST {
@@ -184,6 +189,24 @@ impl UrlParts {
         .into_iter()
         .all(|(wanted, found)| wanted.is_empty() || Some(wanted.as_str()) == found)
     }
+}
+
+/// A version 4 UUID (RFC 9562).
+fn random_uuid() -> String {
+    const FIXED_BITS: u128 = 0xf << 76 | 0x3 << 62;
+    const VERSION_AND_VARIANT: u128 = 0x4 << 76 | 0x2 << 62;
+    let hex = format!(
+        "{:032x}",
+        rand::random::<u128>() & !FIXED_BITS | VERSION_AND_VARIANT
+    );
+    [
+        &hex[..8],
+        &hex[8..12],
+        &hex[12..16],
+        &hex[16..20],
+        &hex[20..],
+    ]
+    .join("-")
 }
 
 /// A path as it is sent; Go's URLs hold it without its encoding.
@@ -293,6 +316,20 @@ mod tests {
     }
 
     #[test]
+    fn a_request_without_an_id_gets_a_random_uuid() {
+        let id = || changed(json!({"header.Id": {"scope": ["request"]}})).1;
+        let uuid = "^x-a=1 x-krakend-id=[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$";
+        assert!(regex::Regex::new(uuid).unwrap().is_match(&id()), "{}", id());
+        assert_ne!(id(), id());
+        assert_eq!(changed(json!({"header.Id": {"header": "X-A"}})).1, "x-a=1");
+        assert!(
+            changed(json!({"header.Id": {"header": "X-B"}}))
+                .1
+                .starts_with("x-a=1 x-b=")
+        );
+    }
+
+    #[test]
     fn what_is_not_there_is_refused_by_its_name() {
         for (options, words) in [
             (json!({"cookie.Modifier": {}}), "cookie.Modifier"),
@@ -302,12 +339,15 @@ mod tests {
                 "scope",
             ),
             (
-                json!({"fifo.Group": {"modifiers": [{"header.Id": {}}]}}),
-                "header.Id",
+                json!({"fifo.Group": {"modifiers": [{"port.Filter": {}}]}}),
+                "port.Filter",
             ),
         ] {
             let refused = Modifier::read(&options);
-            assert!(refused.is_err_and(|why| why.contains(words)), "{options}");
+            assert!(
+                refused.is_err_and(|why| why.to_string().contains(words)),
+                "{options}"
+            );
         }
     }
 }

@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::{Notes, Place};
 use crate::engine::NextProxy;
+use read::ModifierError;
 
 /// One modifier, with what it works on.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ enum Step {
         to: HeaderName,
     },
     DropHeaders(Vec<HeaderName>),
+    /// Sets the header to a random UUID, unless it has a value.
+    SetId(HeaderName),
     SetQuery(String, String),
     SetUrl(UrlParts),
     SetPort(u16),
@@ -80,14 +83,22 @@ pub struct Sent {
 pub struct NewBody(pub Bytes);
 
 pub fn check(options: &Value, notes: &mut Notes) {
-    if let Err(why) = Modifier::read(options) {
-        notes.error("", why);
+    match Modifier::read(options) {
+        Ok(_) => {}
+        Err(ModifierError::Invalid(why)) => notes.ignored(
+            "",
+            format!("KrakenD applies none of these modifiers: {why}"),
+        ),
+        Err(ModifierError::Unsupported(why)) => notes.error("", why),
     }
 }
 
 /// The modifiers are no layer: see [`Modifier::of`].
 pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
-    Modifier::read(options).map(|_| next)
+    match Modifier::read(options) {
+        Err(ModifierError::Unsupported(why)) => Err(why),
+        Ok(_) | Err(ModifierError::Invalid(_)) => Ok(next),
+    }
 }
 
 impl Modifier {

@@ -6,10 +6,30 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use regex::Regex;
 use serde_json::{Map, Value};
 
+use self::ModifierError::{Invalid, Unsupported};
 use super::{Condition, Modifier, Step, UrlParts};
 
 /// Deeper ones are no configuration of a person.
 const MAX_DEPTH: usize = 50;
+
+/// Modifiers that KrakenD has and the embedded gateway lacks, besides the verifiers.
+const UNSUPPORTED: [&str; 4] = [
+    "cookie.Filter",
+    "cookie.Modifier",
+    "port.Filter",
+    "static.Modifier",
+];
+
+/// Why modifiers cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum ModifierError {
+    /// KrakenD cannot parse them either, and calls the backend without any of them.
+    #[error("{0}")]
+    Invalid(String),
+    /// KrakenD may apply them.
+    #[error("{0}")]
+    Unsupported(String),
+}
 
 /// What a modifier can change.
 #[derive(Clone, Copy)]
@@ -38,22 +58,24 @@ struct Options<'o> {
 }
 
 impl Modifier {
-    pub fn read(options: &Value) -> Result<Self, String> {
+    pub fn read(options: &Value) -> Result<Self, ModifierError> {
         read(options, 0)
     }
 }
 
-fn read(options: &Value, depth: usize) -> Result<Modifier, String> {
+fn read(options: &Value, depth: usize) -> Result<Modifier, ModifierError> {
     if depth > MAX_DEPTH {
-        return Err("the modifiers are nested too deeply".to_owned());
+        return Err(Unsupported(
+            "the modifiers are nested too deeply".to_owned(),
+        ));
     }
     let members = options.as_object().into_iter().flatten();
-    let (name, inner) = match members.clone().count() {
-        1 => members.into_iter().next().ok_or("it is empty")?,
-        count => return Err(format!("there must be one modifier, not {count}")),
+    let count = members.clone().count();
+    let Some((name, inner)) = members.into_iter().next().filter(|_| count == 1) else {
+        return Err(Invalid(format!("there must be one modifier, not {count}")));
     };
     let Some(all) = inner.as_object() else {
-        return Err(format!("{name:?} must be an object"));
+        return Err(Invalid(format!("{name:?} must be an object")));
     };
     let options = Options { name, all, depth };
     let (able, step) = options.step()?;
@@ -66,7 +88,7 @@ fn read(options: &Value, depth: usize) -> Result<Modifier, String> {
 }
 
 impl Options<'_> {
-    fn step(&self) -> Result<(Able, Step), String> {
+    fn step(&self) -> Result<(Able, Step), ModifierError> {
         Ok(match self.name {
             "header.Modifier" => {
                 let (name, value) = (self.header("name")?, self.value("value")?);
@@ -92,6 +114,11 @@ impl Options<'_> {
                 });
                 (BOTH, Step::DropHeaders(names.collect::<Result<_, _>>()?))
             }
+            "header.Id" if self.text("header")?.is_empty() => (
+                REQUEST,
+                Step::SetId(HeaderName::from_static("x-krakend-id")),
+            ),
+            "header.Id" => (REQUEST, Step::SetId(self.header("header")?)),
             "querystring.Modifier" => {
                 let (name, value) = (self.text("name")?, self.text("value")?);
                 (REQUEST, Step::SetQuery(name.to_owned(), value.to_owned()))
@@ -107,8 +134,9 @@ impl Options<'_> {
             "body.Modifier" => {
                 let text = self.text("body")?;
                 let body = BASE64_STANDARD.decode(text);
-                let body =
-                    body.map_err(|_| format!("the body of {:?} is not valid base64", self.name))?;
+                let body = body.map_err(|_| {
+                    Unsupported(format!("the body of {:?} is not valid base64", self.name))
+                })?;
                 let content_type = self.value("contentType")?;
                 let body = body.into();
                 (BOTH, Step::SetBody { content_type, body })
@@ -136,7 +164,7 @@ impl Options<'_> {
         })
     }
 
-    fn condition(&self) -> Result<Condition, String> {
+    fn condition(&self) -> Result<Condition, ModifierError> {
         let text = |name| self.text(name).map(str::to_owned);
         Ok(match self.name {
             "header.Filter" => Condition::Header(self.header("name")?, text("value")?),
@@ -144,16 +172,17 @@ impl Options<'_> {
             "querystring.Filter" => Condition::Query(text("name")?, text("value")?),
             "url.Filter" => Condition::Url(self.url()?),
             "url.RegexFilter" => Condition::UrlMatches(self.regex()?),
-            name => {
-                return Err(format!(
+            name if UNSUPPORTED.contains(&name) || name.ends_with(".Verifier") => {
+                return Err(Unsupported(format!(
                     "the embedded gateway has no modifier {name:?}; run this fleet on KrakenD"
-                ));
+                )));
             }
+            name => return Err(Invalid(format!("there is no modifier {name:?}"))),
         })
     }
 
     /// The highest first; of equal ones the last.
-    fn by_priority(&self) -> Result<Vec<Modifier>, String> {
+    fn by_priority(&self) -> Result<Vec<Modifier>, ModifierError> {
         let all = self.list("modifiers")?.iter().rev().map(|one| {
             let priority = one.get("priority").and_then(Value::as_i64);
             let modifier = one.get("modifier").unwrap_or(&Value::Null);
@@ -162,12 +191,12 @@ impl Options<'_> {
                 read(modifier, self.depth + 1)?,
             ))
         });
-        let mut all: Vec<_> = all.collect::<Result<_, String>>()?;
+        let mut all: Vec<_> = all.collect::<Result<_, ModifierError>>()?;
         all.sort_by_key(|it| std::cmp::Reverse(it.0));
         Ok(all.into_iter().map(|it| it.1).collect())
     }
 
-    fn scope(&self, able: Able) -> Result<(bool, bool), String> {
+    fn scope(&self, able: Able) -> Result<(bool, bool), ModifierError> {
         let scope = match self.all.get("scope") {
             None | Some(Value::Null) => return Ok((able.request, able.answer)),
             Some(_) => self.list("scope")?,
@@ -177,13 +206,18 @@ impl Options<'_> {
             match one.as_str() {
                 Some("request") if able.request => request = true,
                 Some("response") if able.answer => answer = true,
-                _ => return Err(format!("{:?} cannot have the scope {one}", self.name)),
+                _ => {
+                    return Err(Invalid(format!(
+                        "{:?} cannot have the scope {one}",
+                        self.name
+                    )));
+                }
             }
         }
         Ok((request, answer))
     }
 
-    fn url(&self) -> Result<UrlParts, String> {
+    fn url(&self) -> Result<UrlParts, ModifierError> {
         let text = |name| self.text(name).map(str::to_owned);
         Ok(UrlParts {
             scheme: text("scheme")?,
@@ -193,43 +227,44 @@ impl Options<'_> {
         })
     }
 
-    fn regex(&self) -> Result<Regex, String> {
+    fn regex(&self) -> Result<Regex, ModifierError> {
         let text = self.text("regex")?;
-        Regex::new(text).map_err(|error| format!("the expression of {:?}: {error}", self.name))
+        Regex::new(text)
+            .map_err(|error| Unsupported(format!("the expression of {:?}: {error}", self.name)))
     }
 
-    fn inner(&self, name: &str) -> Result<&Value, String> {
+    fn inner(&self, name: &str) -> Result<&Value, ModifierError> {
         let found = self.all.get(name);
-        found.ok_or_else(|| format!("{:?} has no {name:?}", self.name))
+        found.ok_or_else(|| Unsupported(format!("{:?} has no {name:?}", self.name)))
     }
 
-    fn text(&self, name: &str) -> Result<&str, String> {
+    fn text(&self, name: &str) -> Result<&str, ModifierError> {
         match self.all.get(name) {
             None | Some(Value::Null) => Ok(""),
             Some(Value::String(text)) => Ok(text),
-            Some(other) => Err(self.wrong(name, &other.to_string())),
+            Some(other) => Err(Invalid(self.wrong(name, &other.to_string()).to_string())),
         }
     }
 
-    fn list(&self, name: &str) -> Result<&[Value], String> {
+    fn list(&self, name: &str) -> Result<&[Value], ModifierError> {
         match self.all.get(name) {
             None | Some(Value::Null) => Ok(&[]),
             Some(Value::Array(items)) => Ok(items),
-            Some(other) => Err(self.wrong(name, &other.to_string())),
+            Some(other) => Err(Invalid(self.wrong(name, &other.to_string()).to_string())),
         }
     }
 
-    fn header(&self, name: &str) -> Result<HeaderName, String> {
+    fn header(&self, name: &str) -> Result<HeaderName, ModifierError> {
         let text = self.text(name)?;
         HeaderName::from_bytes(text.as_bytes()).map_err(|_| self.wrong(name, text))
     }
 
-    fn value(&self, name: &str) -> Result<HeaderValue, String> {
+    fn value(&self, name: &str) -> Result<HeaderValue, ModifierError> {
         let text = self.text(name)?;
         HeaderValue::from_str(text).map_err(|_| self.wrong(name, text))
     }
 
-    fn wrong(&self, name: &str, value: &str) -> String {
-        format!("{name:?} of {:?} cannot be {value}", self.name)
+    fn wrong(&self, name: &str, value: &str) -> ModifierError {
+        Unsupported(format!("{name:?} of {:?} cannot be {value}", self.name))
     }
 }

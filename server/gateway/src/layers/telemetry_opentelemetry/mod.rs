@@ -38,7 +38,7 @@ use super::telemetry_measure::route;
 use super::telemetry_pages::{Page, Pages};
 use super::{Log, Notes, Place};
 use crate::config::{Backend, Endpoint, ServiceConfig};
-use crate::engine::{KRAKEND_VERSION, NextProxy, NextResponder};
+use crate::engine::{NextProxy, NextResponder, gateway_version};
 
 pub const NAMESPACE: &str = "telemetry/opentelemetry";
 
@@ -69,7 +69,7 @@ impl OpenTelemetry {
     /// `None` where nobody is to be told anything.
     pub fn new(service: &ServiceConfig, log: &Arc<Log>) -> Option<Arc<Self>> {
         let options = options::read(service.extra.get(NAMESPACE)?, &mut Notes::default())?;
-        let resource = resource(&options, &service.name);
+        let resource = resource(&options, service);
         let (configuration, _) = watch::channel(());
         let recorded = recorded(service, &options, &resource);
         let queues = collectors::start(&options, recorded.as_ref(), &resource, &configuration, log);
@@ -247,11 +247,11 @@ impl OpenTelemetry {
 }
 
 /// Whom all of it is about.
-fn resource(options: &Options, service: &str) -> Resource {
-    let names = [options.service_name.as_str(), service, "KrakenD"];
+fn resource(options: &Options, service: &ServiceConfig) -> Resource {
+    let names = [options.service_name.as_str(), &service.name, "KrakenD"];
     let name = names.into_iter().find(|name| !name.is_empty());
     let version = match options.service_version.as_str() {
-        "" => KRAKEND_VERSION,
+        "" => gateway_version(service.syntax),
         version => version,
     };
     let environment = Some(&options.deploy_env).filter(|it| !it.is_empty());

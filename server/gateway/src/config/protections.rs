@@ -1,0 +1,141 @@
+//! Findings about protections that have no effect, and their identities.
+//!
+//! The gateway serves such a document as KrakenD does, but a manager refuses to publish a new one. To tell new ones from those
+//! that a fleet has already, an identity must survive reordering, reformatting and `config migrate`.
+
+use krakend_document::short_namespace;
+use md5::{Digest as _, Md5};
+use serde_json::Value;
+
+use super::findings::Place;
+use super::namespaces::{is_known, is_protection};
+use super::nearest::did_you_mean;
+use super::old_names;
+use super::walk::{Object, Walk, is_inert};
+
+/// Every finding repeats the name of its scope, so longer names are cut and get a digest.
+const MAX_SCOPE_CHARS: usize = 200;
+
+/// The service, endpoint or backend that a finding belongs to.
+#[derive(Clone)]
+pub struct Scope {
+    /// Such as `GET /users` or `GET /users -> /v1/users`.
+    name: String,
+    /// The length of its JSON pointer.
+    pointer_length: usize,
+}
+
+impl Scope {
+    pub fn service() -> Self {
+        Scope {
+            name: "the service".to_owned(),
+            pointer_length: 0,
+        }
+    }
+
+    pub fn endpoint(endpoint: &Object<'_>) -> Self {
+        let method = endpoint.text("method").unwrap_or_else(|| "GET".to_owned());
+        let name = format!("{} {}", method.to_uppercase(), path(endpoint, "endpoint"));
+        Self::new(name, endpoint)
+    }
+
+    /// The scope of one of this endpoint's backends.
+    pub fn backend(&self, backend: &Object<'_>) -> Self {
+        Self::new(
+            format!("{} -> {}", self.name, path(backend, "url_pattern")),
+            backend,
+        )
+    }
+
+    fn new(mut name: String, object: &Object<'_>) -> Self {
+        if let Some((end, _)) = name.char_indices().nth(MAX_SCOPE_CHARS) {
+            let digest = Md5::digest(&name);
+            name.truncate(end);
+            name.push('…');
+            name.extend(digest.iter().map(|byte| format!("{byte:02x}")));
+        }
+        Scope {
+            name,
+            pointer_length: object.pointer.len(),
+        }
+    }
+
+    /// The identity of the member at `pointer`: no array indexes, and short namespace names.
+    fn subject(&self, pointer: &str) -> String {
+        let relative = pointer.get(self.pointer_length..).unwrap_or(pointer);
+        let tokens = relative.split('/').skip(1);
+        let names = tokens.filter(|token| token.parse::<usize>().is_err());
+        let names = names.map(|token| token.replace("~1", "/").replace("~0", "~"));
+        let names: Vec<_> = names
+            .map(|name| short_namespace(&name).to_owned())
+            .collect();
+        format!("{}: {}", self.name, names.join("."))
+    }
+}
+
+/// A path without its query, which may hold a secret.
+fn path(object: &Object<'_>, key: &str) -> String {
+    let written = object.string(key).unwrap_or_default();
+    let path = written.split('?').next().unwrap_or_default();
+    format!("/{}", path.strip_prefix('/').unwrap_or(path))
+}
+
+impl Walk {
+    /// Warns, under both strictnesses, that the protection at `pointer` has no effect.
+    pub fn unprotected(&mut self, code: &'static str, pointer: String, message: &str) {
+        let subject = self.scope.subject(&pointer);
+        let message = format!("{} lacks a protection: {message}", self.scope.name);
+        let place = Place {
+            pointer,
+            at_key: true,
+        };
+        self.findings
+            .add_dropped_protection(code, place, subject, &message);
+    }
+
+    /// Runs `read` with findings attributed to `scope`.
+    pub fn within<T>(&mut self, scope: Scope, read: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = std::mem::replace(&mut self.scope, scope);
+        let result = read(self);
+        self.scope = outer;
+        result
+    }
+}
+
+/// Reports protecting namespaces inside the member `name`, which is not an `extra_config`. Returns whether there were any.
+pub fn check_nested(walk: &mut Walk, code: &'static str, parent: &Object<'_>, name: &str) -> bool {
+    let Some(holder) = parent
+        .object(name)
+        .filter(|_| name.len() <= MAX_SCOPE_CHARS)
+    else {
+        return false;
+    };
+    let mut found = false;
+    for nested in holder.map.keys() {
+        let short = short_namespace(nested);
+        if is_protection(short) && is_known(short) {
+            let message = format!(
+                "KrakenD ignores {nested:?} inside {name:?}; did you mean to put it directly in \"extra_config\"?"
+            );
+            walk.unprotected(code, holder.to(nested), &message);
+            found = true;
+        }
+    }
+    found
+}
+
+/// `allow` or `deny`, if the unknown key `name` was meant as that filter and its fields are not filtered anyway.
+pub fn ignored_field_filter(object: &Object<'_>, name: &str) -> Option<&'static str> {
+    const FILTERS: [&str; 2] = ["allow", "deny"];
+    // KrakenD reads a single string as a list of one.
+    let is_list = |value: &Value| value.is_array() || value.is_string();
+    let list = name.to_lowercase().replace(['_', '-'], "");
+    let meant = old_names::of_key(&list).filter(|present| FILTERS.contains(present));
+    let meant =
+        meant.or_else(|| did_you_mean(list.trim_end_matches("list"), FILTERS.into_iter()))?;
+    let fields = object
+        .map
+        .get(name)
+        .filter(|fields| is_list(fields) && !is_inert(fields))?;
+    (name == meant || object.map.get(meant) != Some(fields)).then_some(meant)
+}

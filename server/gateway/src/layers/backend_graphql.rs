@@ -1,0 +1,219 @@
+//! `backend/graphql`: replaces the request to a backend with a GraphQL operation from the configuration.
+//!
+//! A query takes its variables from the request's parameters. A mutation takes them from the client's JSON body, and the
+//! configured ones are defaults.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::{HeaderValue, Method, StatusCode};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::options::lowercased;
+use super::proxy_static::as_go_reads;
+use super::{Notes, OptionNames, Place, ReadFile, go_names, url_query};
+use crate::engine::{Answer, CallError, ClientBody, NextProxy, Proxy, Refusal, Request};
+use crate::json::Json;
+
+pub const NAMESPACE: &str = "backend/graphql";
+
+const NAMES: OptionNames<'_> = OptionNames {
+    known: &[
+        "method",
+        "operationname",
+        "query",
+        "query_path",
+        "type",
+        "variables",
+    ],
+    restricting: &[],
+};
+
+type Variables = Map<String, Value>;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Operation {
+    #[serde(rename = "type")]
+    kind: String,
+    method: String,
+    query: String,
+    query_path: String,
+    #[serde(rename = "operationname")]
+    name: String,
+    variables: Variables,
+}
+
+struct GraphQlAdapter {
+    operation: Operation,
+    next: NextProxy,
+}
+
+pub fn check(options: &Value, notes: &mut Notes) {
+    Operation::read(options, notes);
+}
+
+pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+    let operation = Operation::read(options, &mut Notes::default());
+    if let Some(operation) = operation.filter(|operation| !operation.query_path.is_empty()) {
+        notes.read_file("/query_path", &operation.query_path, read);
+    }
+}
+
+pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
+    let mut notes = Notes::default();
+    let operation = Operation::read(options, &mut notes);
+    notes.refused()?;
+    let Some(mut operation) = operation else {
+        return Ok(next);
+    };
+    let path = &operation.query_path;
+    if !path.is_empty() {
+        // KrakenD starts without the file, and then lets clients send the backend any operation they like.
+        let query = std::fs::read(path)
+            .map_err(|error| format!("the query in {path} cannot be read: {error}"))?;
+        operation.query = String::from_utf8_lossy(&query).into_owned();
+    }
+    Ok(Arc::new(GraphQlAdapter { operation, next }))
+}
+
+impl Operation {
+    /// `None` where KrakenD ignores the namespace.
+    fn read(options: &Value, notes: &mut Notes) -> Option<Self> {
+        const IGNORED: &str = "so KrakenD forwards the client's request unchanged";
+        let options = lowercased(options);
+        notes.unknown_options(&options, &NAMES);
+        let operation = Operation::deserialize(&options).map_err(|error| {
+            notes.ignored(
+                "",
+                format!("these options cannot be read, {IGNORED}: {error}"),
+            );
+        });
+        let mut operation = operation.ok().filter(|_| options.is_object())?;
+        operation.kind.make_ascii_lowercase();
+        for (name, value) in &operation.variables {
+            if value == "" || value == "{}" {
+                let message = format!(
+                    "KrakenD crashes at startup because the variable {name:?} is {value}; remove it, or give it a value"
+                );
+                notes.error("/variables", message);
+            }
+        }
+        if !matches!(operation.kind.as_str(), "query" | "mutation") {
+            notes.ignored(
+                "/type",
+                format!("the type is neither \"query\" nor \"mutation\", {IGNORED}"),
+            );
+            return None;
+        }
+        Some(operation)
+    }
+
+    /// The configured variables, with each `"{name}"` replaced by that parameter. A missing parameter is empty.
+    fn variables_from_params(&self, request: &Request) -> Variables {
+        let mut variables = self.variables.clone();
+        for value in variables.values_mut() {
+            if let Some(name) = value
+                .as_str()
+                .and_then(|text| text.strip_prefix('{')?.strip_suffix('}'))
+            {
+                let name = go_names::param(name);
+                let param = request
+                    .params
+                    .iter()
+                    .find(|(param, _)| go_names::param(param) == name);
+                *value = param.map_or("", |(_, value)| value).into();
+            }
+        }
+        variables
+    }
+
+    fn variables_from_body(&self, body: &[u8]) -> Result<Variables, CallError> {
+        let sent: Variables =
+            serde_json::from_str(&String::from_utf8_lossy(body)).map_err(|error| {
+                let message = format!("the body must be a JSON object of variables: {error}");
+                CallError::Refused(Box::new(Refusal::new(
+                    StatusCode::INTERNAL_SERVER_ERROR,
+                    message,
+                )))
+            })?;
+        let mut variables = self.variables.clone();
+        variables.extend(sent);
+        Ok(variables)
+    }
+
+    /// The members of the GraphQL request, in KrakenD's order.
+    fn members(&self, variables: Variables) -> Vec<(&'static str, Json)> {
+        let mut members = vec![("query", Json::string(&self.query))];
+        if !self.name.is_empty() {
+            members.push(("operationName", Json::string(&self.name)));
+        }
+        if !variables.is_empty() {
+            members.push(("variables", as_go_reads(&Value::Object(variables))));
+        }
+        members
+    }
+}
+
+fn json_text(value: &Json) -> String {
+    String::from_utf8_lossy(&value.to_bytes()).into_owned()
+}
+
+fn encode_body(members: &[(&str, Json)]) -> Bytes {
+    let members: Vec<_> = members
+        .iter()
+        .map(|(name, value)| format!("\"{name}\":{}", json_text(value)))
+        .collect();
+    format!("{{{}}}", members.join(",")).into()
+}
+
+/// Puts the members into the URL, in place of any parameters with their names that the client sent.
+fn set_query(request: &mut Request, members: &[(&str, Json)]) -> Result<(), CallError> {
+    let url = request.url.take().ok_or(CallError::NoAddress)?;
+    let mut query = url_query::of(&url);
+    for (name, value) in members {
+        let text = value
+            .as_str()
+            .map_or_else(|| json_text(value), String::from);
+        url_query::set(&mut query, (*name).to_owned(), text);
+    }
+    request.url = url_query::with(&url, &url_query::encoded(&query));
+    Ok(())
+}
+
+impl GraphQlAdapter {
+    async fn send(&self, mut request: Request) -> Result<Answer, CallError> {
+        let operation = &self.operation;
+        let variables = if operation.kind == "mutation" {
+            operation.variables_from_body(&request.body.read(request.deadline).await?)?
+        } else {
+            operation.variables_from_params(&request)
+        };
+        let members = operation.members(variables);
+        if operation.method.eq_ignore_ascii_case("GET") {
+            set_query(&mut request, &members)?;
+            request.method = Method::GET;
+            request.headers.remove(CONTENT_LENGTH);
+            request.body = ClientBody::Empty;
+        } else {
+            let body = encode_body(&members);
+            request.method = Method::POST;
+            request.headers.insert(CONTENT_LENGTH, body.len().into());
+            request.body = ClientBody::full(body);
+        }
+        request
+            .headers
+            .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        self.next.call(request).await
+    }
+}
+
+impl Proxy for GraphQlAdapter {
+    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+        self.send(request).boxed()
+    }
+}

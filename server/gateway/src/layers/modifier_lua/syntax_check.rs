@@ -1,0 +1,111 @@
+//! Compiles scripts without running them, and tells broken ones from those that only KrakenD's Lua (gopher-lua) accepts.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde_json::Value;
+
+use super::failure::line_of;
+use super::options::{check_md5, checksums, source_paths};
+use super::state::compiles;
+use crate::layers::{Notes, ReadFile};
+
+/// A `goto` statement or a label, which gopher-lua has and Lua 5.1 lacks.
+static JUMP: LazyLock<Option<Regex>> =
+    LazyLock::new(|| Regex::new(r"\bgoto[ \t]+[A-Za-z_]\w*|::[ \t]*[A-Za-z_]\w*[ \t]*::").ok());
+
+/// Parts of Lua 5.1's messages for other code that gopher-lua accepts: empty statements, and code beyond 5.1's limits.
+const STRICTER_THAN_KRAKEND: [&str; 4] = [
+    "unexpected symbol near ';'",
+    "nesting of [[",
+    "escape sequence too large",
+    " has more than ",
+];
+
+/// Why a script does not compile.
+pub struct CompileError {
+    /// Begins with `<string>:LINE:`.
+    message: String,
+    /// Whether KrakenD cannot compile the script either.
+    is_broken: bool,
+}
+
+pub fn compile_error(code: &str) -> Option<CompileError> {
+    let message = compiles(code).err()?;
+    let without_jumps = JUMP
+        .as_ref()
+        .map_or(code.into(), |jump| jump.replace_all(code, "do end"));
+    Some(match compiles(&without_jumps) {
+        Err(message)
+            if !STRICTER_THAN_KRAKEND
+                .iter()
+                .any(|part| message.contains(part)) =>
+        {
+            CompileError {
+                message,
+                is_broken: true,
+            }
+        }
+        _ => CompileError {
+            message,
+            is_broken: false,
+        },
+    })
+}
+
+impl CompileError {
+    /// Notes the error. `script` names the code in the message.
+    pub fn note(&self, pointer: String, script: &str, notes: &mut Notes) {
+        let (line, problem) = line_of(&self.message);
+        let line = line.map_or(String::new(), |line| format!("line {line}: "));
+        if self.is_broken {
+            notes.broken(
+                pointer,
+                format!("{script} is not valid Lua: {line}{problem}"),
+            );
+        } else {
+            let message = format!(
+                "{script} is not valid Lua 5.1, which has no goto and is stricter than KrakenD's Lua: {line}{problem}; rewrite it, or run this fleet on KrakenD"
+            );
+            notes.lacks(pointer, message);
+        }
+    }
+}
+
+/// Notes source files that are missing, do not compile, or do not match their checksums.
+pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+    let mut sources = Vec::new();
+    for (index, path) in source_paths(options) {
+        let pointer = format!("/sources/{index}");
+        let Some(content) = notes.read_file(&pointer, path, read) else {
+            continue;
+        };
+        if let Some((_, expected)) = checksums(options).find(|(name, _)| *name == path)
+            && let Err(message) = check_md5(path, &content, expected)
+        {
+            notes.broken(pointer.clone(), message);
+        }
+        sources.push((
+            pointer,
+            path,
+            String::from_utf8_lossy(&content).into_owned(),
+        ));
+    }
+    // The files run as one chunk, so only that must compile. Compiling them one by one finds the file to blame.
+    let texts: Vec<_> = sources.iter().map(|(_, _, text)| text.as_str()).collect();
+    let Some(whole) = compile_error(&texts.join("\n")) else {
+        return;
+    };
+    let culprit = sources.iter().find_map(|(pointer, path, text)| {
+        let error = compile_error(text).filter(|error| error.is_broken == whole.is_broken)?;
+        Some((pointer, path, error))
+    });
+    match culprit {
+        Some((pointer, path, error)) => error.note(pointer.clone(), path, notes),
+        None => whole.note(
+            "/sources".to_owned(),
+            "the concatenation of the sources",
+            notes,
+        ),
+    }
+}

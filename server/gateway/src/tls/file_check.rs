@@ -1,0 +1,108 @@
+//! Checks the PEM files of `tls` and `client_tls` before a document is served.
+//!
+//! A broken file of `tls` keeps a gateway from starting. One of `client_tls` is logged and left out, so it is only a warning.
+
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use crate::layers::{Notes, ReadFile, Weight};
+
+struct PemFiles<'f> {
+    /// The document as KrakenD's parser reads it.
+    root: &'f Value,
+    read: ReadFile<'f>,
+    notes: &'f mut Notes,
+}
+
+/// Notes missing and broken files. Pointers are relative to the document.
+pub fn check_files(root: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+    let mut files = PemFiles { root, read, notes };
+    if root["tls"]["disabled"] != true {
+        for pair in files
+            .items("/tls/keys")
+            .into_iter()
+            .chain(["/tls".to_owned()])
+        {
+            files.check_pair(&pair, "public_key", Weight::Broken);
+        }
+        if root["tls"]["enable_mtls"] == true {
+            for pointer in files.items("/tls/ca_certs") {
+                // KrakenD starts without this authority; the embedded gateway does not.
+                files.certificates(&pointer, Weight::Error);
+            }
+        }
+    }
+    for pair in files.items("/client_tls/client_certs") {
+        files.check_pair(&pair, "certificate", Weight::Doubt);
+    }
+    for pointer in files.items("/client_tls/ca_certs") {
+        files.certificates(&pointer, Weight::Doubt);
+    }
+}
+
+impl<'f> PemFiles<'f> {
+    /// The pointers of a list's items.
+    fn items(&self, pointer: &str) -> Vec<String> {
+        let count = self
+            .root
+            .pointer(pointer)
+            .and_then(Value::as_array)
+            .map_or(0, Vec::len);
+        (0..count)
+            .map(|index| format!("{pointer}/{index}"))
+            .collect()
+    }
+
+    fn path(&self, pointer: &str) -> Option<&'f str> {
+        self.root
+            .pointer(pointer)?
+            .as_str()
+            .filter(|path| !path.is_empty())
+    }
+
+    fn certificates(
+        &mut self,
+        pointer: &str,
+        weight: Weight,
+    ) -> Option<Vec<CertificateDer<'static>>> {
+        let path = self.path(pointer)?;
+        let pem = self.notes.read_file(pointer, path, self.read)?;
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+        let chain = chain.ok().filter(|chain| !chain.is_empty());
+        if chain.is_none() {
+            self.notes.note(
+                weight,
+                pointer.to_owned(),
+                format!("{path} contains no valid PEM certificate"),
+            );
+        }
+        chain
+    }
+
+    fn check_pair(&mut self, pair: &str, certificate_key: &str, weight: Weight) -> Option<()> {
+        let chain = self.certificates(&format!("{pair}/{certificate_key}"), weight);
+        let pointer = format!("{pair}/private_key");
+        let path = self.path(&pointer)?;
+        let pem = Zeroizing::new(self.notes.read_file(&pointer, path, self.read)?);
+        let (weight, problem) = match PrivateKeyDer::from_pem_slice(&pem) {
+            Err(_) => (weight, "contains no PEM private key".to_owned()),
+            Ok(key) => match CertifiedKey::from_der(chain?, key, &default_provider()).err()? {
+                rustls::Error::InconsistentKeys(_) => {
+                    (weight, "is not the key of its certificate".to_owned())
+                }
+                // Go supports more kinds of keys.
+                error if weight == Weight::Broken => {
+                    (Weight::Error, format!("cannot be used: {error}"))
+                }
+                _ => return None,
+            },
+        };
+        self.notes
+            .note(weight, pointer, format!("{path} {problem}"));
+        Some(())
+    }
+}
