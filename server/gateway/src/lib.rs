@@ -20,7 +20,8 @@ mod tls;
 pub use config::{
     AllowList, Backend, ClientIpRules, Encoding, Endpoint, Finding, Heard, MAX_DOCUMENT_BYTES,
     OutputEncoding, Report, ServiceConfig, Severity, Strictness, Summary, as_krakend_reads, check,
-    check_files, examine, examine_before_krakend, is_root_key, parse, parse_duration, parse_routes, unprotected,
+    check_files, examine, examine_before_krakend, is_root_key, parse, parse_duration, parse_routes,
+    unprotected,
 };
 pub use engine::{
     Answering, ApplyError, Body, BodyError, Engine, ExchangeError, GATEWAY_VERSION, Pool,

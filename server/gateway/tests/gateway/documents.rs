@@ -159,11 +159,7 @@ fn a_fleet_of_krakends_takes_what_krakend_takes_and_refuses_what_it_refuses() {
             .output()
             .expect("KrakenD runs");
         let ours = judge(&file, Strictness::Lenient);
-        // KrakenD's check compiles no Lua, and the skeletons' scripts are placeholders.
-        let is_refused = ours
-            .errors()
-            .any(|it| !it.message.contains("is not valid Lua"));
-        if run.status.success() == is_refused {
+        if run.status.success() == ours.has_errors() {
             let theirs = String::from_utf8_lossy(&run.stderr).into_owned();
             differences.push(format!(
                 "{}\nours: {ours}\ntheirs: {theirs}",
