@@ -32,11 +32,13 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Folder and names of the dependencies of each crate, dev-dependencies left out.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 21] = [
+    const CRATES: [&str; 23] = [
         "server/domain",
         "server/api",
         "server/log",
         "server/settings",
+        "server/document",
+        "server/template",
         "server/bundle",
         "server/redact",
         "server/connect",
@@ -80,7 +82,9 @@ fn a_crate_depends_on_lower_floors_only() {
         ("krakend-api", 0),
         ("krakend-log", 0),
         ("krakend-settings", 0),
-        ("krakend-bundle", 0),
+        ("krakend-document", 0),
+        ("krakend-template", 0),
+        ("krakend-bundle", 1),
         ("krakend-redact", 0),
         ("krakend-connect", 1),
         ("krakend-cli", 2),
@@ -97,7 +101,9 @@ fn a_crate_depends_on_lower_floors_only() {
         ("server/api", 0),
         ("server/log", 0),
         ("server/settings", 0),
-        ("server/bundle", 0),
+        ("server/document", 0),
+        ("server/template", 0),
+        ("server/bundle", 1),
         ("server/redact", 0),
         ("server/connect", 1),
         ("server/cli", 2),
@@ -135,7 +141,9 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
     assert!(ours("jepsen-like-tests").is_empty());
     assert!(ours("web/build").is_empty());
     assert_eq!(ours("deploy/xtask"), ["krakend-web-build"]);
-    let helpers = ["api", "bundle", "connect", "log", "redact", "settings"];
+    let helpers = [
+        "api", "bundle", "connect", "document", "log", "redact", "settings",
+    ];
     assert_eq!(
         ours("server/cli"),
         helpers.map(|it| format!("krakend-{it}"))
@@ -147,7 +155,10 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
 fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
     let all = dependencies();
     for folder in ["server/gossip", "server/storage", "server/gateway"] {
-        let mut names = all[folder].iter().filter(|name| *name != "krakend-redact");
+        let helpers = ["krakend-document", "krakend-redact"];
+        let mut names = all[folder]
+            .iter()
+            .filter(|name| !helpers.contains(&name.as_str()));
         let ours = names.any(|name| name.starts_with("krakend-"));
         assert!(!ours, "{folder} depends on one of our crates");
     }

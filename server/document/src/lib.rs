@@ -1,0 +1,19 @@
+//! KrakenD's configuration as a document: its file formats, syntax versions and namespace names.
+//!
+//! Everything here is a pure function on text or JSON. Whether a gateway can serve a document is for `krakend-gateway` to say.
+
+mod format;
+mod migrate;
+mod namespaces;
+mod protection;
+mod syntax;
+mod translate;
+mod tree;
+
+pub use format::{Format, FormatError};
+pub use migrate::{MigrateError, Migration, migrate};
+pub use namespaces::{ALIASES, is_protecting, short_namespace};
+pub use protection::missing_protections;
+pub use syntax::Syntax;
+pub use translate::{Note, Target, TranslateError, Translation, shorten_namespaces, translate};
+pub use tree::for_each_namespace;

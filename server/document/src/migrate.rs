@@ -1,0 +1,228 @@
+//! Rewrites the text of a configuration file to syntax version 4, keeping its layout and comments where possible.
+
+use serde_json::Value;
+
+use crate::{
+    ALIASES, Format, FormatError, Note, Syntax, Target, TranslateError, Translation, translate,
+};
+
+/// A file's new text, and what was changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Migration {
+    pub text: String,
+    pub translation: Translation,
+}
+
+/// Why a file was not migrated.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MigrateError {
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    #[error(transparent)]
+    Translate(#[from] TranslateError),
+    #[error(
+        "its \"version\" is neither 3 nor 4; KrakenD's own migration tool rewrites versions 1 and 2"
+    )]
+    UnknownVersion,
+    #[error("these edits cannot be made without rewriting the whole file; make them by hand:\n{0}")]
+    NeedsManualEdit(String),
+}
+
+/// Migrates a whole configuration, or a template or partial, which is edited as text because it cannot be parsed.
+///
+/// # Errors
+/// See [`MigrateError`].
+pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migration, MigrateError> {
+    let parse = |text: &str| format.parse(text.trim_start_matches('\u{feff}'));
+    let is_partial = text
+        .trim_start_matches('\u{feff}')
+        .trim_start()
+        .starts_with('"');
+    let mut document = match parse(text) {
+        Ok(document) if crate::tree::member(&document, "version").is_some() => document,
+        Err(error) if !text.contains("{{") && !is_partial => return Err(error.into()),
+        _ => return migrate_fragment(text, loads_plugins),
+    };
+    Syntax::of_document(&document).ok_or(MigrateError::UnknownVersion)?;
+    let target = Target {
+        syntax: Syntax::V4,
+        loads_plugins,
+    };
+    let translation = translate(&mut document, target)?;
+    if translation.changes.is_empty() {
+        let text = text.to_owned();
+        return Ok(Migration { text, translation });
+    }
+    // "version": 3 may also stand in static data, so each candidate is verified by parsing it.
+    let renamed = rename_namespaces(text);
+    let versions = version_digits(&renamed).into_iter();
+    let mut candidates = versions
+        .map(|offset| with_version_4(&renamed, offset))
+        .chain([renamed.clone()]);
+    let is_right = |candidate: &String| {
+        parse(candidate).is_ok_and(|mut parsed| {
+            let is_version_4 = Syntax::of_document(&parsed) == Some(Syntax::V4);
+            parsed["version"] = document["version"].clone();
+            is_version_4 && parsed == document
+        })
+    };
+    let text = match candidates.find(is_right) {
+        Some(text) => text,
+        None => rewrite(&document, format, &translation)?,
+    };
+    Ok(Migration { text, translation })
+}
+
+/// Only JSON is rewritten as a whole: YAML and TOML would lose their comments.
+fn rewrite(
+    document: &Value,
+    format: Format,
+    translation: &Translation,
+) -> Result<String, MigrateError> {
+    if format == Format::Json {
+        return Ok(format!("{document:#}\n"));
+    }
+    let edits = translation.changes.iter().map(ToString::to_string);
+    let edits: Vec<String> = edits.collect();
+    Err(MigrateError::NeedsManualEdit(edits.join("\n")))
+}
+
+fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, MigrateError> {
+    let note_at = |text: &str, offset: usize, message: String| Note {
+        location: format!("line {}", text[..offset].matches('\n').count() + 1),
+        message,
+    };
+    let mut translation = Translation::default();
+    let mut renamed = rename_namespaces(text);
+    for (short, long) in ALIASES {
+        for offset in key_offsets(text, long) {
+            let message = format!("renamed {long:?} to {short:?}");
+            translation.changes.push(note_at(text, offset, message));
+        }
+    }
+    let plugins = renamed.match_indices("\"plugin/");
+    let obstacles = plugins.filter(|_| !loads_plugins).map(|(offset, _)| {
+        let message = "KrakenD CE 3 loads no Go plugins and would serve without this one";
+        note_at(&renamed, offset, message.to_owned())
+    });
+    let obstacles: Vec<Note> = obstacles.collect();
+    if !obstacles.is_empty() {
+        return Err(TranslateError { obstacles }.into());
+    }
+    if let Some(&offset) = version_digits(&renamed).first() {
+        let message = "changed \"version\" from 3 to 4".to_owned();
+        translation.changes.push(note_at(&renamed, offset, message));
+        renamed = with_version_4(&renamed, offset);
+    }
+    translation.warnings.push(Note {
+        location: "the file".to_owned(),
+        message: "it is a template or a part of one; migrate every template, partial and settings file before KrakenD 3 renders them, or it ignores their long namespace names".to_owned(),
+    });
+    Ok(Migration {
+        text: renamed,
+        translation,
+    })
+}
+
+/// Where `name` stands as a whole word; some long names are prefixes of others.
+fn key_offsets(text: &str, name: &str) -> Vec<usize> {
+    let continues = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
+    let offsets = text.match_indices(name).map(|(offset, _)| offset);
+    let is_whole = |offset: &usize| {
+        !text[..*offset].ends_with(continues) && !text[offset + name.len()..].starts_with(continues)
+    };
+    offsets.filter(is_whole).collect()
+}
+
+fn rename_namespaces(text: &str) -> String {
+    let mut renamed = text.to_owned();
+    for (short, long) in ALIASES {
+        for offset in key_offsets(&renamed, long).into_iter().rev() {
+            renamed.replace_range(offset..offset + long.len(), short);
+        }
+    }
+    renamed
+}
+
+/// The offset of the digit in each `version: 3`, however it is quoted and separated.
+fn version_digits(text: &str) -> Vec<usize> {
+    let is_padding = |c: char| c.is_whitespace() || c == '"' || c == '\'';
+    let digit_after = |offset: usize| {
+        let rest = text[offset + "version".len()..].trim_start_matches(is_padding);
+        let value = rest
+            .strip_prefix([':', '='])?
+            .trim_start_matches(is_padding);
+        let ends = !value.strip_prefix('3')?.starts_with(char::is_alphanumeric);
+        ends.then_some(text.len() - value.len())
+    };
+    let offsets = key_offsets(text, "version").into_iter();
+    offsets.filter_map(digit_after).collect()
+}
+
+fn with_version_4(text: &str, digit: usize) -> String {
+    format!("{}4{}", &text[..digit], &text[digit + 1..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: &str = "github.com/devopsfaith/krakend-lua/proxy/backend";
+
+    #[test]
+    fn layout_comments_and_unrelated_versions_are_kept_in_every_format() {
+        for (format, text) in [
+            (
+                Format::Json,
+                "\u{feff}{\"@x\": {\"version\": 3},\r\n\t\"version\" : V, \"extra_config\": {\"NAME\": {}}}",
+            ),
+            (
+                Format::Yaml,
+                "# ours\nversion: 'V'\nextra_config:\n  NAME: {}\n",
+            ),
+            (
+                Format::Toml,
+                "version = V # ours\n[extra_config.\"NAME\"]\n",
+            ),
+            (
+                Format::Json,
+                "{\"version\": V, \"port\": {{ .port }}, \"extra_config\": {\"NAME\": {}}}",
+            ),
+        ] {
+            let before = text.replace('V', "3").replace("NAME", LONG);
+            let after = text
+                .replace('V', "4")
+                .replace("NAME", "modifier/lua-backend");
+            let migration = migrate(&before, format, false).expect(text);
+            assert_eq!(migration.text, after);
+            assert_eq!(migration.translation.changes.len(), 2, "{text}");
+            let again = migrate(&after, format, false).expect(text);
+            assert_eq!((again.text, again.translation.changes), (after, vec![]));
+        }
+    }
+
+    #[test]
+    fn a_collision_is_resolved_in_json_and_left_to_the_author_in_yaml() {
+        let text = format!(
+            r#"{{"version": 3, "extra_config": {{"modifier/lua-backend": {{"pre": "a"}}, "{LONG}": {{"pre": "b"}}}}}}"#
+        );
+        let migrated = migrate(&text, Format::Json, false).expect("JSON").text;
+        assert!(migrated.contains("\"a\"") && !migrated.contains("\"b\""));
+        let manual = migrate(&text, Format::Yaml, false);
+        assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
+    }
+
+    #[test]
+    fn plugins_old_versions_and_broken_files_are_refused() {
+        for text in [
+            r#"{"version": 3, "extra_config": {"plugin/http-server": {}}}"#,
+            r#""plugin/http-server": {"name": [{{ .name }}]}"#,
+        ] {
+            assert!(migrate(text, Format::Json, false).is_err(), "{text}");
+            assert!(migrate(text, Format::Json, true).is_ok(), "{text}");
+        }
+        for text in [r#"{"version": 2}"#, r#"{"version": 3,}"#] {
+            assert!(migrate(text, Format::Json, true).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! The names of the namespaces in `extra_config`.
+
+/// Short names, each with the long name that KrakenD 2 also accepts. The long names mix `github.com` and `github_com`.
+pub static ALIASES: [(&str, &str); 34] = [
+    (
+        "plugin/http-server",
+        "github_com/devopsfaith/krakend/transport/http/server/handler",
+    ),
+    (
+        "plugin/http-client",
+        "github.com/devopsfaith/krakend/transport/http/client/executor",
+    ),
+    (
+        "plugin/req-resp-modifier",
+        "github.com/devopsfaith/krakend/proxy/plugin",
+    ),
+    ("proxy", "github.com/devopsfaith/krakend/proxy"),
+    ("router", "github_com/luraproject/lura/router/gin"),
+    ("qos/http-cache", "github.com/devopsfaith/krakend-httpcache"),
+    (
+        "qos/circuit-breaker",
+        "github.com/devopsfaith/krakend-circuitbreaker/gobreaker",
+    ),
+    (
+        "auth/client-credentials",
+        "github.com/devopsfaith/krakend-oauth2-clientcredentials",
+    ),
+    (
+        "auth/validator",
+        "github.com/devopsfaith/krakend-jose/validator",
+    ),
+    ("auth/signer", "github.com/devopsfaith/krakend-jose/signer"),
+    ("auth/revoker", "github_com/devopsfaith/bloomfilter"),
+    (
+        "security/bot-detector",
+        "github_com/devopsfaith/krakend-botdetector",
+    ),
+    ("security/http", "github_com/devopsfaith/krakend-httpsecure"),
+    ("security/cors", "github_com/devopsfaith/krakend-cors"),
+    ("validation/cel", "github.com/devopsfaith/krakend-cel"),
+    (
+        "validation/json-schema",
+        "github.com/devopsfaith/krakend-jsonschema",
+    ),
+    ("async/amqp", "github.com/devopsfaith/krakend-amqp/agent"),
+    (
+        "backend/amqp/consumer",
+        "github.com/devopsfaith/krakend-amqp/consume",
+    ),
+    (
+        "backend/amqp/producer",
+        "github.com/devopsfaith/krakend-amqp/produce",
+    ),
+    ("backend/lambda", "github.com/devopsfaith/krakend-lambda"),
+    (
+        "backend/pubsub/publisher",
+        "github.com/devopsfaith/krakend-pubsub/publisher",
+    ),
+    (
+        "backend/pubsub/subscriber",
+        "github.com/devopsfaith/krakend-pubsub/subscriber",
+    ),
+    (
+        "backend/graphql",
+        "github.com/devopsfaith/krakend/transport/http/client/graphql",
+    ),
+    ("backend/http", "github.com/devopsfaith/krakend/http"),
+    ("telemetry/gelf", "github_com/devopsfaith/krakend-gelf"),
+    (
+        "telemetry/logging",
+        "github_com/devopsfaith/krakend-gologging",
+    ),
+    (
+        "telemetry/logstash",
+        "github_com/devopsfaith/krakend-logstash",
+    ),
+    (
+        "telemetry/metrics",
+        "github_com/devopsfaith/krakend-metrics",
+    ),
+    ("telemetry/influx", "github_com/letgoapp/krakend-influx"),
+    (
+        "telemetry/opencensus",
+        "github_com/devopsfaith/krakend-opencensus",
+    ),
+    (
+        "modifier/lua-endpoint",
+        "github.com/devopsfaith/krakend-lua/router",
+    ),
+    (
+        "modifier/lua-proxy",
+        "github.com/devopsfaith/krakend-lua/proxy",
+    ),
+    (
+        "modifier/lua-backend",
+        "github.com/devopsfaith/krakend-lua/proxy/backend",
+    ),
+    ("modifier/martian", "github.com/devopsfaith/krakend-martian"),
+];
+
+/// Prefixes of the namespaces that decide which requests get through, or how many.
+const PROTECTING: [&str; 7] = [
+    "auth/",
+    "security/",
+    "qos/",
+    "validation/",
+    "governance/",
+    "plugin/",
+    "modifier/lua",
+];
+
+/// The short name for a long one. Any other name is returned unchanged.
+pub fn short_namespace(name: &str) -> &str {
+    let alias = ALIASES.iter().find(|(_, long)| *long == name);
+    alias.map_or(name, |(short, _)| *short)
+}
+
+/// Whether the namespace with this short name can reject requests.
+pub fn is_protecting(short: &str) -> bool {
+    PROTECTING.iter().any(|prefix| short.starts_with(prefix))
+}

@@ -1,0 +1,183 @@
+//! Finds the protections that one rendering of a template has and another lacks.
+
+use std::collections::HashMap;
+
+use serde_json::Value;
+
+use crate::tree::{member, objects, route, text};
+use crate::{is_protecting, short_namespace};
+
+/// Namespaces with a protecting prefix whose absence lets no further request through.
+const HARMLESS_WHEN_ABSENT: [&str; 3] =
+    ["security/cors", "qos/http-cache", "auth/client-credentials"];
+/// Options without which a token check or a rate limit admits more.
+const RESTRICTING_OPTIONS: [&str; 6] = [
+    "roles",
+    "scopes",
+    "audience",
+    "issuer",
+    "max_rate",
+    "client_max_rate",
+];
+
+/// Describes each protection of `preview` that `rendering` lacks, such as `"auth/validator" of endpoint GET /admin`.
+///
+/// A `${…}` in one of the preview's paths matches any text. An endpoint that the rendering does not have needs no protection.
+pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
+    let mut missing = Vec::new();
+    compare("the service", preview, rendering, &mut missing);
+    let mut literal = HashMap::new();
+    let mut patterns = Vec::new();
+    for endpoint in objects(preview, "endpoints") {
+        let route = route(endpoint);
+        if route.contains("${") {
+            patterns.push((route, endpoint));
+        } else {
+            literal.insert(route, endpoint);
+        }
+    }
+    for rendered in objects(rendering, "endpoints") {
+        let route = route(rendered);
+        let by_pattern = || patterns.iter().find(|it| matches(&it.0, &route));
+        let previewed = literal.get(&route).or_else(|| Some(&by_pattern()?.1));
+        if let Some(previewed) = previewed {
+            compare_endpoint(&route, previewed, rendered, &mut missing);
+        }
+    }
+    missing
+}
+
+fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
+    compare(&format!("endpoint {route}"), preview, rendering, missing);
+    let previewed = objects(preview, "backend");
+    for (index, rendered) in objects(rendering, "backend").iter().enumerate() {
+        let pattern = text(rendered, "url_pattern");
+        let is_same = |it: &&Value| matches(text(it, "url_pattern"), pattern);
+        let counterpart = previewed.get(index).filter(is_same);
+        if let Some(counterpart) = counterpart.or_else(|| previewed.iter().find(is_same)) {
+            let location = format!("backend {} of endpoint {route}", index + 1);
+            compare(&location, counterpart, rendered, missing);
+        }
+    }
+}
+
+fn compare(location: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
+    let rendered = protections(rendering);
+    for protection in protections(preview) {
+        // A namespace that is missing as a whole is reported once, not with each of its options.
+        let is_implied =
+            protection.option.is_some() && rendered.iter().all(|it| it.name != protection.name);
+        if rendered.contains(&protection) || is_implied {
+            continue;
+        }
+        missing.push(match protection.option {
+            Some(option) => format!("{option:?} in {:?} of {location}", protection.name),
+            None => format!("{:?} of {location}", protection.name),
+        });
+    }
+}
+
+/// A protecting namespace or key, or one restricting option of a namespace.
+#[derive(PartialEq, Eq)]
+struct Protection<'v> {
+    name: &'v str,
+    option: Option<&'static str>,
+}
+
+/// The protections of one service, endpoint or backend.
+fn protections(owner: &Value) -> Vec<Protection<'_>> {
+    let whole = |name| Protection { name, option: None };
+    let mut found = Vec::new();
+    for key in ["allow", "deny", "tls"] {
+        if member(owner, key).is_some_and(|value| is_set(value) && value["disabled"] != true) {
+            found.push(whole(key));
+        }
+    }
+    let extra = member(owner, "extra_config").and_then(Value::as_object);
+    for (name, options) in extra.into_iter().flatten() {
+        let name = short_namespace(name);
+        if !is_protecting(name) || HARMLESS_WHEN_ABSENT.contains(&name) || !is_set(options) {
+            continue;
+        }
+        found.push(whole(name));
+        let restricting = RESTRICTING_OPTIONS.into_iter();
+        let restricting = restricting.filter(|option| is_set(&options[option]));
+        found.extend(restricting.map(|option| Protection {
+            name,
+            option: Some(option),
+        }));
+    }
+    found
+}
+
+fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(flag) => *flag,
+        Value::Number(number) => number.as_f64() != Some(0.0),
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(members) => !members.is_empty(),
+    }
+}
+
+/// Whether `text` fits `pattern`, in which each `${…}` stands for any text.
+fn matches(pattern: &str, text: &str) -> bool {
+    let mut pieces = pattern.split("${");
+    let Some(mut rest) = text.strip_prefix(pieces.next().unwrap_or_default()) else {
+        return false;
+    };
+    let literals = pieces.map(|piece| piece.split_once('}').map_or("", |it| it.1));
+    let mut literals: Vec<&str> = literals.collect();
+    let Some(last) = literals.pop() else {
+        return rest.is_empty();
+    };
+    for literal in literals {
+        match rest.split_once(literal) {
+            Some((_, after)) => rest = after,
+            None => return false,
+        }
+    }
+    rest.ends_with(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn service(path: &str, extra: Value) -> Value {
+        json!({"endpoints": [{"endpoint": path, "extra_config": extra, "backend": [{"url_pattern": "/b", "deny": ["salary"]}]}]})
+    }
+
+    #[test]
+    fn a_lost_namespace_option_or_field_filter_is_named() {
+        let validator = json!({"auth/validator": {"alg": "RS256", "issuer": "${ISSUER}"}});
+        let preview = service("/${PREFIX}/admin", validator);
+        let open = service("/v1/admin", json!({}));
+        assert_eq!(
+            missing_protections(&preview, &open),
+            ["\"auth/validator\" of endpoint GET /v1/admin"]
+        );
+        let long = "github.com/devopsfaith/krakend-jose/validator";
+        let mut weaker = service("/v1/admin", json!({long: {"alg": "RS256", "issuer": ""}}));
+        weaker["endpoints"][0]["backend"][0]["deny"] = json!([]);
+        assert_eq!(
+            missing_protections(&preview, &weaker),
+            [
+                "\"issuer\" in \"auth/validator\" of endpoint GET /v1/admin",
+                "\"deny\" of backend 1 of endpoint GET /v1/admin"
+            ]
+        );
+    }
+
+    #[test]
+    fn other_endpoints_and_added_protections_are_no_loss() {
+        let protected = service("/admin", json!({"auth/validator": {"alg": "RS256"}}));
+        let elsewhere = service("/administration", json!({}));
+        assert!(missing_protections(&protected, &elsewhere).is_empty());
+        let cached = service("/admin", json!({"security/cors": {"allow_origins": ["*"]}}));
+        assert!(missing_protections(&cached, &protected).is_empty());
+    }
+}

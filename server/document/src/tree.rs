@@ -1,0 +1,90 @@
+//! Walks a document the way KrakenD's parser reads it: keys match in any case, and one object counts as a list of one.
+
+use serde_json::{Map, Value};
+
+/// The key under which `object` holds `name`. An exact match wins over one in another case.
+pub(crate) fn key_of<'v>(object: &'v Value, name: &str) -> Option<&'v String> {
+    let members = object.as_object()?;
+    let exact = members.get_key_value(name).map(|(key, _)| key);
+    exact.or_else(|| members.keys().find(|key| key.eq_ignore_ascii_case(name)))
+}
+
+pub(crate) fn member<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
+    object.get(key_of(object, name)?)
+}
+
+fn member_mut<'v>(object: &'v mut Value, name: &str) -> Option<&'v mut Value> {
+    let key = key_of(object, name)?.clone();
+    object.get_mut(key)
+}
+
+/// The objects in the list `name`.
+pub(crate) fn objects<'v>(object: &'v Value, name: &str) -> &'v [Value] {
+    match member(object, name) {
+        Some(Value::Array(items)) => items,
+        Some(single @ Value::Object(_)) => std::slice::from_ref(single),
+        _ => &[],
+    }
+}
+
+fn objects_mut<'v>(object: &'v mut Value, name: &str) -> &'v mut [Value] {
+    match member_mut(object, name) {
+        Some(Value::Array(items)) => items,
+        Some(single @ Value::Object(_)) => std::slice::from_mut(single),
+        _ => &mut [],
+    }
+}
+
+pub(crate) fn text<'v>(object: &'v Value, name: &str) -> &'v str {
+    let value = member(object, name).and_then(Value::as_str);
+    value.unwrap_or_default()
+}
+
+/// An endpoint's method and path, such as `GET /users/{id}`.
+pub(crate) fn route(endpoint: &Value) -> String {
+    let method = match text(endpoint, "method") {
+        "" => "GET".to_owned(),
+        method => method.to_uppercase(),
+    };
+    let path = text(endpoint, "endpoint");
+    format!("{method} /{}", path.strip_prefix('/').unwrap_or(path))
+}
+
+/// Calls `visit` with each `extra_config` and a description of its owner, such as `endpoint GET /a`.
+pub(crate) fn for_each_extra_config(
+    document: &mut Value,
+    visit: &mut dyn FnMut(&str, &mut Map<String, Value>),
+) {
+    let mut visit_owner = |location: &str, owner: &mut Value| {
+        if let Some(Value::Object(extra)) = member_mut(owner, "extra_config") {
+            visit(location, extra);
+        }
+    };
+    visit_owner("the service", document);
+    for list in ["endpoints", "async_agent"] {
+        for parent in objects_mut(document, list) {
+            let location = if list == "endpoints" {
+                format!("endpoint {}", route(parent))
+            } else {
+                format!("agent {}", text(parent, "name"))
+            };
+            visit_owner(&location, parent);
+            for (index, backend) in objects_mut(parent, "backend").iter_mut().enumerate() {
+                visit_owner(&format!("backend {} of {location}", index + 1), backend);
+            }
+        }
+    }
+}
+
+/// Calls `visit` with the short name and the options of every namespace in the document.
+pub fn for_each_namespace(document: &Value, visit: &mut dyn FnMut(&str, &Value)) {
+    let parents = objects(document, "endpoints").iter();
+    let parents = parents.chain(objects(document, "async_agent"));
+    let inner = parents.flat_map(|parent| [parent].into_iter().chain(objects(parent, "backend")));
+    for owner in [document].into_iter().chain(inner) {
+        let extra = member(owner, "extra_config").and_then(Value::as_object);
+        for (name, options) in extra.into_iter().flatten() {
+            visit(crate::short_namespace(name), options);
+        }
+    }
+}
