@@ -62,6 +62,8 @@ func dispatch(command string, args []string) int {
 			return runCommand(opts)
 		}
 		return checkCommand(opts)
+	case "render-templates":
+		return renderCommand()
 	case "version":
 		fmt.Fprintln(os.Stderr, "KrakenD Version:", core.KrakendVersion)
 		fmt.Fprintln(os.Stderr, "Go Version:", core.GoVersion)

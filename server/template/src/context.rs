@@ -10,9 +10,9 @@ use crate::functions::RegexCache;
 use crate::secrets::SecretTracker;
 use crate::value::{ElementType, Map, Value};
 use crate::{ErrorKind, Host, MissingInclude, Position, RenderOptions, Rendering};
-use crate::{TemplateError, Variable};
+use crate::{SettingsReference, TemplateError, Variable};
 
-/// Entries of `Rendering::missing_values`, and of `Rendering::missing_includes`.
+/// Entries of each of a rendering's lists of missing things.
 const MAX_WARNINGS: usize = 100;
 /// Estimated bytes of an allocation beside its content.
 const ALLOCATION_OVERHEAD_BYTES: usize = 48;
@@ -92,6 +92,14 @@ impl<'a> Context<'a> {
         let position = self.position();
         push_warning(&mut self.rendering.missing_values, position);
         self.write("<no value>")
+    }
+
+    pub fn record_missing_settings(&mut self, name: &str) {
+        let missing = SettingsReference {
+            name: name.to_owned(),
+            position: self.position(),
+        };
+        push_warning(&mut self.rendering.missing_settings, missing);
     }
 
     pub fn read_variable(&mut self, name: &str) -> Result<String> {

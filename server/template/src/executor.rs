@@ -1,6 +1,7 @@
 //! Executes `gotmpl`'s syntax tree with the semantics of Go's `text/template`.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use gotmpl::parse::{BranchNode, Expr, ListNode, Node, Number, PipeNode, SmolStr, TemplateNode};
 
@@ -48,6 +49,8 @@ pub(crate) struct Executor<'a> {
     /// The variables of the current template, innermost last.
     variables: Vec<Binding<'a>>,
     depth: usize,
+    /// The dictionary of all settings files.
+    settings: Value,
 }
 
 impl<'a> Executor<'a> {
@@ -57,6 +60,7 @@ impl<'a> Executor<'a> {
             context,
             variables: Vec::new(),
             depth: 0,
+            settings: Value::Missing,
         }
     }
 
@@ -72,13 +76,14 @@ impl<'a> Executor<'a> {
         }
     }
 
-    fn load_settings(&self, settings: &BTreeMap<String, serde_json::Value>) -> Result<Value> {
+    fn load_settings(&mut self, settings: &BTreeMap<String, serde_json::Value>) -> Result<Value> {
         let mut entries = Entries::new();
         for (name, json) in settings {
             let value = Value::from_json(json, &self.context.budget, 0)?;
             entries.insert(name.as_str().into(), value);
         }
-        Ok(Value::map(entries))
+        self.settings = Value::map(entries);
+        Ok(self.settings.clone())
     }
 
     /// An error ends the rendering, so no error path restores the depth, variables or position.
@@ -324,7 +329,15 @@ impl<'a> Executor<'a> {
             Expr::Dot(_) => (Ok(dot.clone()), &[][..]),
             literal => (literal_value(literal), &[][..]),
         };
-        select_fields(receiver?, fields, &arguments)
+        let receiver = receiver?;
+        if let (Value::Map(map), Value::Map(settings), [name, ..]) =
+            (&receiver, &self.settings, fields)
+            && Rc::ptr_eq(map, settings)
+            && map.get(name).is_none()
+        {
+            self.context.record_missing_settings(name);
+        }
+        select_fields(receiver, fields, &arguments)
     }
 
     fn call_function(

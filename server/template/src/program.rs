@@ -1,11 +1,12 @@
 //! A parsed set of templates, ready to be rendered any number of times.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::Context;
 use crate::executor::Executor;
+use crate::named_inputs::NamedInputs;
 use crate::parse::{self, Definitions};
-use crate::{Host, RenderOptions, Rendering, TemplateError, VariableUses};
+use crate::{Host, RenderOptions, Rendering, SettingsReference, TemplateError, VariableUses};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {
@@ -33,8 +34,7 @@ impl Program {
     /// Parses the main file, then the templates in the given order.
     ///
     /// As with Go's `ParseFiles`, a later definition replaces an earlier one of the same name
-    /// unless it is empty. Unknown and unsupported functions are reported here, even in branches
-    /// that never run.
+    /// unless it is empty. Unknown functions are reported here, even in branches that never run.
     pub fn parse(main: &SourceFile, templates: &[SourceFile]) -> Result<Self, TemplateError> {
         let mut definitions = Definitions::new();
         for file in std::iter::once(main).chain(templates) {
@@ -55,8 +55,22 @@ impl Program {
         VariableUses::collect(&self.definitions)
     }
 
+    /// The names that any of the templates gives `include` as literals.
+    pub fn literal_includes(&self) -> BTreeSet<String> {
+        let definitions = self.definitions.values();
+        definitions
+            .flat_map(|it| NamedInputs::of(it).includes)
+            .collect()
+    }
+
+    /// The settings that the main file names. Those that only other templates name show when it is rendered.
+    pub fn named_settings(&self) -> Vec<SettingsReference> {
+        NamedInputs::of(&self.definitions[&self.main_name]).fields
+    }
+
     /// Renders the main file. Each entry of `settings` is available as `.NAME`.
     ///
+    /// An unsupported function is an error even in a branch that never runs, so that it does not depend on the machine.
     /// Blocks the calling thread for up to about `options.timeout`.
     pub fn render(
         &self,
@@ -64,6 +78,13 @@ impl Program {
         host: &mut dyn Host,
         options: &RenderOptions,
     ) -> Result<Rendering, TemplateError> {
+        if let Some(error) = self
+            .definitions
+            .values()
+            .find_map(|it| it.unsupported.clone())
+        {
+            return Err(error);
+        }
         let main = &self.definitions[&self.main_name];
         let context = Context::new(host, options, &main.file);
         Executor::new(&self.definitions, context).run(main, settings)

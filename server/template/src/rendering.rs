@@ -31,6 +31,8 @@ pub struct Rendering {
     pub missing_values: Vec<Position>,
     /// The first distinct calls of `include` that found no file.
     pub missing_includes: Vec<MissingInclude>,
+    /// The first distinct uses of `.NAME` for which there is no settings file.
+    pub missing_settings: Vec<SettingsReference>,
     /// The non-empty secrets that were read, and the strings that functions derived from them.
     pub secrets: Vec<DerivedSecret>,
 }
@@ -45,6 +47,7 @@ impl fmt::Debug for Rendering {
         fields
             .field("missing_values", &self.missing_values)
             .field("missing_includes", &self.missing_includes)
+            .field("missing_settings", &self.missing_settings)
             .field("secrets", &self.secrets)
             .finish()
     }
@@ -53,6 +56,13 @@ impl fmt::Debug for Rendering {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingInclude {
     /// The argument of `include`, with secrets replaced as in error messages.
+    pub name: String,
+    pub position: Position,
+}
+
+/// A use of `.NAME`, which stands for the settings file `NAME.json`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettingsReference {
     pub name: String,
     pub position: Position,
 }

@@ -10,14 +10,17 @@ use crate::{ErrorKind, TemplateError};
 
 type CheckResult = Result<(), TemplateError>;
 
-pub(super) fn check(file: &str, body: &ListNode) -> CheckResult {
+/// Returns the first call of a function that Sprig has and this crate has not, as the error that rendering gives.
+pub(super) fn check(file: &str, body: &ListNode) -> Result<Option<TemplateError>, TemplateError> {
     let mut checker = Checker {
         file,
         variables: HashSet::from(["$"]),
         declaration_order: Vec::new(),
         range_depth: 0,
+        unsupported: None,
     };
-    checker.check_list(body)
+    checker.check_list(body)?;
+    Ok(checker.unsupported)
 }
 
 struct Checker<'a> {
@@ -27,6 +30,7 @@ struct Checker<'a> {
     /// The same variables without `$`, so that a block can remove the ones it declared.
     declaration_order: Vec<&'a str>,
     range_depth: usize,
+    unsupported: Option<TemplateError>,
 }
 
 impl<'a> Checker<'a> {
@@ -108,13 +112,15 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn check_function(&self, line: usize, name: &str) -> CheckResult {
+    fn check_function(&mut self, line: usize, name: &str) -> CheckResult {
         if functions::find(name).is_some() {
             return Ok(());
         }
         if UNSUPPORTED_FUNCTIONS.contains(&name) {
             let kind = ErrorKind::UnsupportedFunction(name.to_owned());
-            return Err(TemplateError::new(self.file, line, kind));
+            self.unsupported
+                .get_or_insert(TemplateError::new(self.file, line, kind));
+            return Ok(());
         }
         self.reject(line, format!("function `{name}` is not defined"))
     }

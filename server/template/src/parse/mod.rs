@@ -18,6 +18,8 @@ use crate::{ErrorKind, SourceFile, TemplateError};
 pub(crate) struct Definition {
     pub file: String,
     pub body: ListNode,
+    /// The first call of a function that only a real KrakenD has.
+    pub unsupported: Option<TemplateError>,
 }
 
 /// Templates by name.
@@ -35,11 +37,18 @@ pub(crate) fn parse_file(file: &SourceFile) -> Result<Definitions, TemplateError
 
     let mut definitions = Definitions::new();
     for (name, body) in bodies {
-        checker::check(&file.path, &body)?;
+        let unsupported = checker::check(&file.path, &body)?;
         let earlier = definitions.get(&name);
         if earlier.is_none_or(|earlier| earlier.body.is_empty_tree()) {
             let file = file.path.clone();
-            definitions.insert(name, Definition { file, body });
+            definitions.insert(
+                name,
+                Definition {
+                    file,
+                    body,
+                    unsupported,
+                },
+            );
         } else if !body.is_empty_tree() {
             let message = format!("template {name:?} is defined twice in this file; rename one");
             let kind = ErrorKind::Syntax(message);

@@ -84,9 +84,9 @@ fn an_error_names_the_file_that_defines_the_failing_template() {
 }
 
 #[test]
-fn an_unsupported_function_is_refused_by_name_while_parsing() {
+fn an_unsupported_function_is_refused_by_name_even_where_it_never_runs() {
     for name in UNSUPPORTED_FUNCTIONS {
-        let error = parse(&format!(
+        let error = render(&format!(
             "\n{{{{ if false }}}}{{{{ {name} }}}}{{{{ end }}}}"
         ))
         .unwrap_err();

@@ -3,6 +3,7 @@
 mod errors;
 mod inputs;
 mod limits;
+mod named_inputs;
 mod secrets;
 mod variable_uses;
 
