@@ -49,6 +49,12 @@ pub struct Node {
     /// From the node's settings.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// Features that a version may need, such as `syntax-4` and `templates`. Empty below feature level 12.
+    #[serde(default)]
+    pub capabilities: Vec<String>,
+    /// The `KRAKEND_*` variables that override root keys of every version on this node. Empty below feature level 12.
+    #[serde(default)]
+    pub overrides: BTreeMap<String, String>,
     /// What this node is to serve. During a staged rollout it differs from node to node.
     pub desired_version: Option<u64>,
     pub applied_version: Option<u64>,

@@ -5,9 +5,9 @@ use uuid::Uuid;
 use crate::{
     Action, AuditActor, BackupReport, Chunk, Digest, FileDrift, FleetName, GatewayKind,
     GossipKeyId, GossipKeyRecord, How, JoinTokenRecord, Labels, LicenseRecord, ManagerChange,
-    ManagerId, Millis, NewEpoch, NodeCertificate, NodeId, NodeState, Policy, RELEASED_LEVEL,
-    ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step, TROUBLE_LEVEL, TokenId, TokenRecord,
-    TokenScope, Trouble,
+    ManagerId, Millis, NewEpoch, NodeCertificate, NodeId, NodeProfile, NodeState, PROFILE_LEVEL,
+    Policy, RELEASED_LEVEL, ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step, TROUBLE_LEVEL,
+    TokenId, TokenRecord, TokenScope, Trouble,
 };
 
 /// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
@@ -331,12 +331,18 @@ pub enum Command {
         body: bytes::Bytes,
         upload: Option<Uuid>,
     },
+    /// Replaces a node's capabilities and overrides.
+    SetNodeProfile {
+        node_id: NodeId,
+        profile: NodeProfile,
+    },
 }
 
 impl Command {
     /// The feature level from which on every voter can apply it. A leader proposes it only from then on.
     pub fn needs_level(&self) -> u32 {
         match self {
+            Self::SetNodeProfile { .. } => PROFILE_LEVEL,
             Self::DeclareFleet { .. } => 11,
             Self::ReportTrouble { .. } => TROUBLE_LEVEL,
             Self::PublishWith { .. }

@@ -17,6 +17,7 @@ mod life_cycle;
 mod lineage;
 mod managers;
 mod node;
+mod node_profile;
 mod operation;
 mod outcome;
 mod record;
@@ -58,6 +59,7 @@ pub use node::{
     AppliedVersion, FormerNode, GatewayKind, NodeMove, NodeNote, NodeRecord, NodeState, Refusal,
     Seat,
 };
+pub use node_profile::{Capability, NodeProfile, PROFILE_LEVEL};
 pub use operation::{DrainOrder, Draining, FileDrift};
 pub use outcome::{Applied, Outcome, Rejected};
 pub use record::{RecordError, RecordKey};
@@ -92,7 +94,7 @@ pub use trouble::{TROUBLE_LEVEL, Trouble, TroubleWatch};
 pub use version::VersionRecord;
 
 /// Highest feature level that this program supports: the newest commands and formats that it can apply.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;
 
 /// Feature level of the first release, which every program supports.
 pub const RELEASED_LEVEL: u32 = 10;

@@ -78,6 +78,8 @@ pub enum RecordKey {
     File(FleetName, Digest),
     /// Which of them a version names.
     Bundle(FleetName, u64),
+    /// A node's capabilities and overrides, from feature level 12 on.
+    NodeProfile(NodeId),
 }
 
 /// A persisted record that cannot be read.

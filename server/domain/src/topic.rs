@@ -46,6 +46,7 @@ impl Topic {
             | RecordKey::NodeMove(_)
             | RecordKey::FormerNode(_)
             | RecordKey::Labels(_)
+            | RecordKey::NodeProfile(_)
             | RecordKey::Drift(_) => Some(Self::Nodes),
             RecordKey::Fleet(_)
             | RecordKey::FleetGateway(_)

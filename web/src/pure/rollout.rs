@@ -165,6 +165,8 @@ pub(crate) mod tests {
             version: "0.1.0".to_owned(),
             joined_at: "2026-11-17T12:00:00Z".to_owned(),
             labels: std::collections::BTreeMap::new(),
+            capabilities: Vec::new(),
+            overrides: std::collections::BTreeMap::new(),
             desired_version: Some(1),
             applied_version: Some(1),
             applied_digest: None,

@@ -19,6 +19,7 @@ mod leases;
 mod licensing;
 mod membership;
 mod moves;
+mod node_profiles;
 mod node_table;
 mod nodes;
 mod old_names;
@@ -58,8 +59,9 @@ use crate::{
     DrainOrder, Event, FileDrift, FleetName, FormerGroup, FormerNode, Freeze, GatewayKind, How,
     IdempotencyRecord, JoinTokenRecord, Keyring, Labels, LicenseNotes, LicenseRecord, LicenseState,
     LogEntry, ManagerId, ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote,
-    Outcome, Policy, RecentSample, Rejected, Rollout, SecretRecord, SeriesMeta, StagedBody,
-    TokenId, TokenRecord, TokenScope, Trouble, VersionRecord, WindowKey, statistics::NodeWindow,
+    NodeProfile, Outcome, Policy, RecentSample, Rejected, Rollout, SecretRecord, SeriesMeta,
+    StagedBody, TokenId, TokenRecord, TokenScope, Trouble, VersionRecord, WindowKey,
+    statistics::NodeWindow,
 };
 pub use files::StoredFile;
 use node_table::NodeTable;
@@ -125,6 +127,7 @@ pub struct ClusterState {
     pub(crate) files: OrdMap<(FleetName, Digest), StoredFile>,
     /// The files that each version names.
     pub(crate) bundles: OrdMap<(FleetName, u64), Vec<Digest>>,
+    pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
 }
 
 /// Facts about the state as a whole.
@@ -351,6 +354,9 @@ impl Transaction<'_> {
                 step,
             } => self.apply_advance_rollout((fleet, *id, *revision), step),
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
+            Command::SetNodeProfile { node_id, profile } => {
+                self.apply_set_node_profile(*node_id, profile)
+            }
         }
     }
 }

@@ -165,6 +165,10 @@ impl Transaction<'_> {
             self.state.labels.remove(&id);
             self.changed_once(RecordKey::Labels(id));
         }
+        for id in self.of_nobody(&self.state.node_profiles) {
+            self.state.node_profiles.remove(&id);
+            self.changed_once(RecordKey::NodeProfile(id));
+        }
         let mut drained = self.of_nobody(&self.state.drains);
         let surplus = drained.len().saturating_sub(MAX_DRAINS_OF_NOBODY);
         drained.sort_by_key(|id| self.state.drain_order(*id).map(|order| order.index));

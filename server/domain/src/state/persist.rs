@@ -84,6 +84,7 @@ impl ClusterState {
             RecordKey::Orders(fleet) => self.orders.get(fleet).map(encode),
             RecordKey::Rollout(fleet, id) => self.rollout(fleet, *id).map(encode),
             RecordKey::Labels(id) => self.labels.get(id).map(encode),
+            RecordKey::NodeProfile(id) => self.node_profiles.get(id).map(encode),
             RecordKey::File(fleet, sha256) => self.file(fleet, sha256).map(encode),
             RecordKey::Bundle(fleet, number) => self.files_of(fleet, *number).as_ref().map(encode),
         }
@@ -173,6 +174,12 @@ impl ClusterState {
             .chain(self.labels.keys().copied().map(RecordKey::Labels))
             .chain((self.files.keys()).map(|it| RecordKey::File(it.0.clone(), it.1)))
             .chain((self.bundles.keys()).map(|it| RecordKey::Bundle(it.0.clone(), it.1)))
+            .chain(
+                self.node_profiles
+                    .keys()
+                    .copied()
+                    .map(RecordKey::NodeProfile),
+            )
     }
 
     /// Every record, grouped by kind, keys in order within it: two equal states give equal bytes.
@@ -309,6 +316,9 @@ impl ClusterState {
             }
             RecordKey::Labels(id) => {
                 self.labels.insert(*id, decode(&key, value)?);
+            }
+            RecordKey::NodeProfile(id) => {
+                self.node_profiles.insert(*id, decode(&key, value)?);
             }
             RecordKey::FleetGateway(name) => {
                 self.fleet_gateways

@@ -271,6 +271,7 @@ fn is_of_nodes(command: &Command) -> bool {
             | Command::AcknowledgeKeyring { .. }
             | Command::RecordCertificate { .. }
             | Command::SetMetricsAddress { .. }
+            | Command::SetNodeProfile { .. }
             | Command::ReportTrouble { .. }
             | Command::ReportGossip { .. }
             | Command::ReportDrift { .. }

@@ -172,6 +172,7 @@ fn kind(key: &RecordKey) -> &'static str {
         | RecordKey::Drift(_)
         | RecordKey::NodeMove(_)
         | RecordKey::Labels(_)
+        | RecordKey::NodeProfile(_)
         | RecordKey::FormerNode(_) => "what is told of nodes",
         RecordKey::Certificate(_) => "certificates",
         RecordKey::Fleet(_) | RecordKey::FleetGateway(_) => "fleets",

@@ -1,7 +1,8 @@
 //! Data directories of earlier versions: every later version opens them, and loses nothing of what they hold.
 //!
 //! `fixtures/data-7` is what the first release stores: one of every kind of record that commands can make, in a group that was
-//! recovered once and has removed a manager. `fixtures/forming` was written by its program `krakend-cluster-manager`, which
+//! recovered once and has removed a manager. `fixtures/data-8` is the same at feature level 11.
+//! `fixtures/forming` was written by the first release's `krakend-cluster-manager`, which
 //! ended before it had raised its group from level 1, and then had a node that reported for some seconds. A format that
 //! changes later gets a directory of its own; none is ever removed or written anew.
 //! `cargo test -p krakend-raft-tests --test all formats -- --ignored` writes the next.
@@ -183,10 +184,10 @@ async fn every_data_directory_of_earlier_versions_opens() {
     }
 }
 
-/// Managers compare what they have made of the same log, and those of the first release are among them.
+/// Managers compare what they have made of the same log, and those of earlier releases are among them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_of_the_first_release_gives_the_state_that_its_program_has_stored() {
-    for name in ["data-7", "forming"] {
+async fn a_log_of_a_release_gives_the_state_that_its_program_has_stored() {
+    for name in ["data-7", "data-8", "forming"] {
         let mut manager = Manager::new().await;
         copy(&fixture(name), &manager.data_dir());
         let handle = manager.start().await;
@@ -222,28 +223,30 @@ async fn a_group_that_was_left_while_it_formed_goes_on_with_its_statistics() {
 /// level knows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
-    let mut manager = Manager::new().await;
-    copy(&fixture("data-7"), &manager.data_dir());
-    let handle = manager.start().await;
-    let state = handle.linearizable(soon()).await.unwrap().state;
-    assert_eq!(state.meta().feature_level, RELEASED_LEVEL);
-    for step in everything::of_level_11() {
-        let command = step(&handle.stale().state, 0);
-        let done = handle.propose(command, soon()).await;
-        let refused = matches!(
-            done,
-            Err(ProposeError::FeatureLevel {
-                needs: 11,
-                is: RELEASED_LEVEL
-            })
-        );
-        assert!(refused, "{done:?}");
+    for (name, level, later) in [
+        ("data-7", RELEASED_LEVEL, everything::of_level_11()),
+        ("data-8", 11, everything::of_level_12()),
+    ] {
+        let mut manager = Manager::new().await;
+        copy(&fixture(name), &manager.data_dir());
+        let handle = manager.start().await;
+        let state = handle.linearizable(soon()).await.unwrap().state;
+        assert_eq!(state.meta().feature_level, level);
+        for step in later {
+            let command = step(&handle.stale().state, 0);
+            let done = handle.propose(command, soon()).await;
+            let refused = matches!(
+                done,
+                Err(ProposeError::FeatureLevel { needs, is }) if needs == level + 1 && is == level
+            );
+            assert!(refused, "{done:?}");
+        }
+        let known = everything::kinds_of(level);
+        for kind in kinds(&handle.stale().state) {
+            assert!(known.contains(&kind), "a record of the kind {kind}");
+        }
+        manager.shutdown().await;
     }
-    let known = everything::kinds_of(RELEASED_LEVEL);
-    for kind in kinds(&handle.stale().state) {
-        assert!(known.contains(&kind), "a record of the kind {kind}");
-    }
-    manager.shutdown().await;
 }
 
 fn raise(level: u32) -> Command {
@@ -306,7 +309,10 @@ async fn write_the_next_fixture() {
     come_and_go(&manager).await;
     let fleet = FleetName::default_fleet();
     let steps = everything::of_the_first_release().into_iter();
-    for step in steps.chain(everything::of_level_11()) {
+    for step in steps
+        .chain(everything::of_level_11())
+        .chain(everything::of_level_12())
+    {
         let state = handle.stale().state;
         let order = state.fleet(&fleet).map(|it| it.generation);
         propose(&handle, step(&state, order.unwrap_or_default())).await;

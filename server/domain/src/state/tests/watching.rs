@@ -75,7 +75,7 @@ fn the_feature_level_grows_and_never_falls() {
     assert_eq!(group.state.meta().feature_level, 1);
     assert_eq!(group.done(raise(11)), Applied::Done);
     assert_eq!(group.done(raise(10)), Applied::Unchanged);
-    assert_eq!(group.state.meta().feature_level, 11);
+    assert_eq!(group.state.meta().feature_level, crate::FEATURE_LEVEL);
     let keyed = Command::Idempotent {
         key: "k".into(),
         request: Digest([1; 32]),

@@ -173,6 +173,16 @@ pub fn of_level_11() -> Vec<Step> {
     commands.into_iter().map(always).collect()
 }
 
+/// The commands that feature level 12 adds.
+pub fn of_level_12() -> Vec<Step> {
+    let profile = krakend_domain::NodeProfile {
+        capabilities: ["syntax-4".into()].into(),
+        overrides: [("KRAKEND_PORT".into(), "9000".into())].into(),
+    };
+    let node_id = krakend_domain::NodeId(super::NODES[0]);
+    vec![always(Command::SetNodeProfile { node_id, profile })]
+}
+
 /// Its answer is kept for the key.
 pub fn refused() -> Command {
     Command::Idempotent {

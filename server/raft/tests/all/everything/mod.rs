@@ -12,7 +12,7 @@ use krakend_domain::{
 use uuid::Uuid;
 
 use crate::support::clock;
-pub use lives::{EMPTY, GONE, of_level_11, refused};
+pub use lives::{EMPTY, GONE, of_level_11, of_level_12, refused};
 
 /// One that is active, one that is down, one that was stopped.
 pub const NODES: [Uuid; 3] = [
@@ -74,6 +74,7 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::Labels(_) => "labels",
         RecordKey::File(..) => "file",
         RecordKey::Bundle(..) => "bundle",
+        RecordKey::NodeProfile(_) => "node profile",
     }
 }
 
@@ -122,6 +123,9 @@ pub fn kinds_of(level: u32) -> Vec<&'static str> {
         kinds.extend([
             "policy", "freeze", "orders", "rollout", "labels", "file", "bundle",
         ]);
+    }
+    if level >= 12 {
+        kinds.push("node profile");
     }
     kinds
 }

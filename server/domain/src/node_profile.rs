@@ -1,0 +1,64 @@
+//! What a node announces about its program and environment, beyond its registration.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The feature level from which profiles are stored, and versions may need a capability that only profiles can show.
+pub const PROFILE_LEVEL: u32 = 12;
+
+/// A node's capabilities and overrides.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeProfile {
+    /// [`Capability::name`]s. They are stored as text, because a newer node may announce names that this program does not know.
+    pub capabilities: BTreeSet<String>,
+    /// The `KRAKEND_*` variables that override root keys of every version on this node.
+    pub overrides: BTreeMap<String, String>,
+}
+
+/// Something that a version can need of a node, and that nodes of release 0.1 lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Capability {
+    /// Reads syntax version 4, and translates documents for its KrakenD.
+    Syntax4,
+    /// Renders a bundle's template with its own environment.
+    Templates,
+    /// Its embedded gateway has `backend/graphql`.
+    GraphQl,
+    /// Its embedded gateway has Martian's `header.Id`.
+    MartianHeaderId,
+}
+
+impl Capability {
+    pub const ALL: [Self; 4] = [
+        Self::Syntax4,
+        Self::Templates,
+        Self::GraphQl,
+        Self::MartianHeaderId,
+    ];
+
+    /// The stable name in sessions and in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Syntax4 => "syntax-4",
+            Self::Templates => "templates",
+            Self::GraphQl => "graphql",
+            Self::MartianHeaderId => "martian-header-id",
+        }
+    }
+
+    /// The feature, as the object of "the version uses …".
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::Syntax4 => "syntax version 4",
+            Self::Templates => "a template that each node renders",
+            Self::GraphQl => "backend/graphql",
+            Self::MartianHeaderId => "Martian's header.Id",
+        }
+    }
+
+    /// Whether only the embedded gateway needs it; a real KrakenD has the feature itself.
+    pub fn is_embedded_only(self) -> bool {
+        matches!(self, Self::GraphQl | Self::MartianHeaderId)
+    }
+}

@@ -1,0 +1,37 @@
+//! Stores node profiles, and answers which capabilities a node has.
+
+use super::{ClusterState, Transaction};
+use crate::{Applied, Capability, NodeId, NodeProfile, NodeRecord, RecordKey, Rejected};
+
+impl ClusterState {
+    pub fn node_profile(&self, node: NodeId) -> Option<&NodeProfile> {
+        self.node_profiles.get(&node)
+    }
+
+    /// A profile is stored shortly after its node registers, and not at all below its feature level. Until then the program's
+    /// version decides.
+    pub fn has_capability(&self, node: &NodeRecord, capability: Capability) -> bool {
+        match self.node_profile(node.id) {
+            Some(profile) => profile.capabilities.contains(capability.name()),
+            None => !node.version.starts_with("0.1."),
+        }
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn apply_set_node_profile(
+        &mut self,
+        node_id: NodeId,
+        profile: &NodeProfile,
+    ) -> Result<Applied, Rejected> {
+        if !self.state.nodes.contains_key(&node_id) {
+            return Err(Rejected::NoSuchNode(node_id));
+        }
+        if self.state.node_profile(node_id) == Some(profile) {
+            return Ok(Applied::Unchanged);
+        }
+        self.state.node_profiles.insert(node_id, profile.clone());
+        self.changed(RecordKey::NodeProfile(node_id));
+        Ok(Applied::Done)
+    }
+}
