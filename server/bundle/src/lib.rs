@@ -3,16 +3,34 @@
 //! Its document has one more member, `@bundle`, which KrakenD would take for a comment: the [`Manifest`] names each file by its
 //! SHA-256. So a version's digest covers its files, and whatever copies, compares or edits documents does the same for bundles. A
 //! document without that member means what it says, letter for letter.
+//!
+//! Templates ([`Flexible`]) are rendered here too: for `run` and `check`, for publication ([`Previewer`]), and on each node
+//! ([`NodeRendering`]).
 
+pub mod files;
+mod flexible;
+pub mod krakend;
+mod layout;
 mod manifest;
+mod markers;
+mod node_rendering;
 mod paths;
+mod preview;
 mod references;
 mod resolve;
 mod spec;
-pub mod template;
+#[cfg(test)]
+mod tests;
 
+pub use flexible::{
+    Flexible, FlexibleError, Gap, GapKind, Rendered, is_secret_variable, is_trivial_value,
+};
+pub use krakend_template::{RenderOptions, Variable, VariableUse};
+pub use layout::Layout;
 pub use manifest::{FileRef, KEY, MAX_BYTES, Manifest};
+pub use node_rendering::{NodeRendering, hide, preview_digest};
 pub use paths::{for_each_file, inside};
+pub use preview::{Preview, PreviewError, Previewer};
 pub use references::{Kind, Reference, has_reference, has_secret};
 pub use resolve::{Given, Machine, Resolved, resolve};
 pub use spec::{Answered, Spec};

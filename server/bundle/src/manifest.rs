@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::NodeRendering;
+
 /// The document's member that holds it.
 pub const KEY: &str = "@bundle";
 /// Of all files together.
@@ -41,12 +43,15 @@ pub struct Manifest {
     /// Requests with the answers that they must get.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub specs: BTreeMap<String, FileRef>,
-    /// The template that it was rendered from, with settings and partials. Nodes do not need them.
+    /// The template that it was rendered from, with settings and partials. Nodes need them only with `render`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sources: BTreeMap<String, FileRef>,
     /// Present when references are filled in; the values hold on nodes that have none of their own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub variables: Option<BTreeMap<String, String>>,
+    /// Present when each node renders the sources; the document is then a preview.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub render: Option<NodeRendering>,
 }
 
 impl Manifest {
@@ -100,11 +105,12 @@ impl Manifest {
 
     /// What a node fetches.
     pub fn needed(&self) -> impl Iterator<Item = (&String, &FileRef)> {
-        self.files.iter().chain(&self.specs)
+        let sources = self.sources.iter().filter(|_| self.render.is_some());
+        self.files.iter().chain(&self.specs).chain(sources)
     }
 
     pub fn all(&self) -> impl Iterator<Item = (&String, &FileRef)> {
-        self.needed().chain(&self.sources)
+        self.files.iter().chain(&self.specs).chain(&self.sources)
     }
 
     /// The document with this manifest at the end of its last line, so that findings name the lines and columns that its author sees.

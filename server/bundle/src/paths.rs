@@ -15,7 +15,7 @@ const FILES: [(&str, &[&str]); 7] = [
 const TLS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
 const KEYS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
 /// Where KrakenD's images have the directory with the configuration.
-const MOUNTED_AT: &str = "/etc/krakend/";
+pub(crate) const MOUNTED_AT: &str = "/etc/krakend/";
 
 /// Gets a path, which it may change, and the key that names it.
 type Visit<'v> = &'v mut dyn FnMut(&mut String, &str);

@@ -40,11 +40,7 @@ impl<'t> Reference<'t> {
             Some((name, default)) => (name, Some(default)),
             None => (rest, None),
         };
-        let is_name = name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
-            && name
-                .chars()
-                .all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it));
-        is_name.then_some(Self {
+        is_name(name).then_some(Self {
             kind,
             name,
             default,
@@ -64,6 +60,14 @@ impl fmt::Display for Reference<'_> {
             None => write!(f, "${{{prefix}{}}}", self.name),
         }
     }
+}
+
+/// Whether a reference can have this name.
+pub(crate) fn is_name(name: &str) -> bool {
+    name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
+        && name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it))
 }
 
 /// Braces that hold no name are text.

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use crate::references::{Part, parts};
-use crate::{FileRef, KEY, Kind, Manifest, Reference, for_each_file};
+use crate::{FileRef, KEY, Kind, Manifest, Reference, for_each_file, hide, is_trivial_value};
 
 /// Names that one refusal lists.
-const MAX_TOLD: usize = 20;
+pub(crate) const MAX_TOLD: usize = 20;
 
 /// A value that a node has.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,12 +53,16 @@ impl Filler<'_> {
         let name = reference.name;
         let problem = match self.machine.value(reference) {
             Ok(Some(Given { value, is_secret })) => {
-                if is_secret {
+                if is_secret && !is_trivial_value(&value) {
                     let reference = Reference {
                         default: None,
                         ..*reference
                     };
-                    self.secrets.insert(value.clone(), reference.to_string());
+                    // A gateway quotes a JSON string without its quotes.
+                    let is_json = reference.kind == Kind::Json;
+                    let inner = serde_json::from_str(&value).ok().filter(|_| is_json);
+                    let secret = inner.unwrap_or_else(|| value.clone());
+                    self.secrets.insert(secret, reference.to_string());
                 }
                 return Some(value);
             }
@@ -140,7 +144,15 @@ pub fn resolve(
     manifest: &Manifest,
     machine: &dyn Machine,
 ) -> Result<Resolved, String> {
-    let mut root: Value = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+    let root = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+    resolve_value(root, manifest, machine)
+}
+
+pub(crate) fn resolve_value(
+    mut root: Value,
+    manifest: &Manifest,
+    machine: &dyn Machine,
+) -> Result<Resolved, String> {
     if let Some(members) = root.as_object_mut() {
         members.shift_remove(KEY);
     }
@@ -179,8 +191,11 @@ impl Resolved {
     /// The version's document that an edited copy of this one stands for. No secret is left in it, wherever it was copied to.
     ///
     /// # Errors
-    /// The copy is no JSON.
+    /// The copy is no JSON, or was rendered from a template on this node.
     pub fn put_back(&self, edited: &[u8]) -> Result<Vec<u8>, String> {
+        if self.manifest.render.is_some() {
+            return Err("this node rendered its file from the version's template, so the edit cannot be adopted: make it in the template (`config export --dir DIR`), and publish that".into());
+        }
         let mut root: Value = serde_json::from_slice(edited).map_err(|error| error.to_string())?;
         for_each_file(&mut root, &mut |path, _| {
             if let Some(name) = self.paths.get(path) {
@@ -207,14 +222,7 @@ impl Resolved {
                 // Short ones, such as `prod`, may well stand elsewhere by chance.
                 *text = match known.find(|it| text.len() > 8 || crate::has_secret(&it.2)) {
                     Some((.., written)) => written.clone(),
-                    None => {
-                        let mut secrets: Vec<_> = self.secrets.iter().collect();
-                        secrets.sort_by_key(|(secret, _)| std::cmp::Reverse(secret.len()));
-                        let hide = |text: String, (secret, reference): (&String, &String)| {
-                            text.replace(secret, reference)
-                        };
-                        secrets.into_iter().fold(text.replace("${", "$${"), hide)
-                    }
+                    None => hide(text.replace("${", "$${"), &self.secrets),
                 };
             }
             Value::Array(items) => items.iter_mut().for_each(|it| self.unfill(it)),

@@ -1,0 +1,296 @@
+//! KrakenD's flexible configuration: loads a template with its settings, and renders it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::{fmt, io};
+
+use krakend_redact::{is_secret_name, may_name_secret};
+use krakend_template::{
+    ErrorKind, Host, Position, Program, RenderOptions, SettingsReference, SourceFile,
+    TemplateError, Variable, VariableUses,
+};
+use serde_json::Value;
+
+use crate::Layout;
+use crate::files::{FileSource, join};
+
+/// Shorter texts, such as one item of a split secret, would be found in every message.
+const MIN_SECRET_BYTES: usize = 4;
+
+/// A template cannot be loaded or rendered.
+#[derive(Debug, thiserror::Error)]
+pub enum FlexibleError {
+    #[error("cannot read the directory {path} that {variable} names: {source}")]
+    Directory {
+        variable: &'static str,
+        path: String,
+        source: io::Error,
+    },
+    #[error("cannot read {path}: {source}")]
+    File { path: String, source: io::Error },
+    #[error("the settings file {path} must hold a JSON object: {reason}")]
+    Settings { path: String, reason: String },
+    #[error(transparent)]
+    Template(#[from] TemplateError),
+}
+
+impl FlexibleError {
+    /// Whether a real KrakenD could render what this program cannot.
+    pub fn is_unsupported_function(&self) -> bool {
+        matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::UnsupportedFunction(_)))
+    }
+
+    /// Whether KrakenD fails in the same way, and then reads the file without rendering it.
+    pub fn falls_back_to_raw_file(&self) -> bool {
+        matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::Syntax(_) | ErrorKind::Execution(_)))
+    }
+}
+
+/// Something that a template asked for and did not get. KrakenD renders on without a word.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    pub position: Position,
+    pub kind: GapKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GapKind {
+    /// An included file does not exist, so it renders as empty text.
+    Include { name: String, path: String },
+    /// There is no settings file of this name, so conditions on it are false.
+    Settings { name: String },
+    /// `<no value>` was printed.
+    Value,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.position, self.kind)
+    }
+}
+
+impl fmt::Display for GapKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Include { name, path } => write!(
+                f,
+                "include {name:?} is empty, because there is no file {path}; FC_PARTIALS names the directory of included files"
+            ),
+            Self::Settings { name } => write!(
+                f,
+                ".{name} is empty, because no settings file {name}.json was read; FC_SETTINGS names the directory of settings"
+            ),
+            Self::Value => f.write_str(
+                "the value does not exist and is printed as <no value>; correct its name, or check FC_SETTINGS",
+            ),
+        }
+    }
+}
+
+/// A rendered template. It has no `Debug`, because it may hold secrets.
+#[derive(Default)]
+pub struct Rendered {
+    pub text: String,
+    pub gaps: Vec<Gap>,
+    /// The texts of the included files, by path.
+    pub includes: BTreeMap<String, String>,
+    /// Each secret in the text, and each value derived from one, with the name of its variable.
+    pub secrets: BTreeMap<String, String>,
+}
+
+/// Whether a variable's name suggests a secret.
+pub fn is_secret_variable(name: &str) -> bool {
+    is_secret_name(name) || may_name_secret(name)
+}
+
+/// Whether a value is no secret, whatever its variable is called: hiding `true` would garble every log line.
+pub fn is_trivial_value(value: &str) -> bool {
+    let trivial = ["", "true", "false", "null", "0", "1"];
+    trivial.iter().any(|it| value.eq_ignore_ascii_case(it))
+}
+
+/// A parsed template with its settings.
+pub struct Flexible {
+    layout: Layout,
+    program: Program,
+    settings: BTreeMap<String, Value>,
+    /// The main file, the settings and the templates, by path.
+    sources: BTreeMap<String, String>,
+}
+
+impl Flexible {
+    /// Parses `main`, the text of the layout's main file, together with the layout's templates and settings.
+    ///
+    /// # Errors
+    /// A directory or file cannot be read or parsed.
+    pub fn load(
+        layout: &Layout,
+        main: &str,
+        files: &dyn FileSource,
+    ) -> Result<Self, FlexibleError> {
+        let settings_files = read_all(files, "FC_SETTINGS", layout.settings.as_deref(), ".json")?;
+        let templates = read_all(files, "FC_TEMPLATES", layout.templates.as_deref(), ".tmpl")?;
+        let settings = settings_files.iter().map(parse_settings);
+        let settings = settings.collect::<Result<_, _>>()?;
+        let main = SourceFile {
+            path: layout.main.clone(),
+            text: main.to_owned(),
+        };
+        let program = Program::parse(&main, &templates)?;
+        let all = [main].into_iter().chain(settings_files).chain(templates);
+        Ok(Self {
+            layout: layout.clone(),
+            program,
+            settings,
+            sources: all.map(|file| (file.path, file.text)).collect(),
+        })
+    }
+
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The main file, the settings and the templates, by path.
+    pub fn sources(&self) -> &BTreeMap<String, String> {
+        &self.sources
+    }
+
+    pub fn variable_uses(&self) -> VariableUses {
+        self.program.variable_uses()
+    }
+
+    /// The path of the file that `include name` reads.
+    pub fn include_path(&self, name: &str) -> String {
+        join(self.layout.partials.as_deref().unwrap_or_default(), name)
+    }
+
+    /// The names that `include` is given as literals, also in branches that a rendering does not take.
+    pub fn literal_includes(&self) -> BTreeSet<String> {
+        self.program.literal_includes()
+    }
+
+    /// The settings that the main file names and that were not read, as far as that shows without rendering.
+    pub fn missing_settings(&self) -> Vec<Gap> {
+        let named = self.program.named_settings().into_iter();
+        let missing = named.filter(|it| !self.settings.contains_key(&it.name));
+        missing.map(settings_gap).collect()
+    }
+
+    /// # Errors
+    /// The template fails, exceeds a limit, or needs a function that only a real KrakenD has.
+    pub fn render(
+        &self,
+        files: &dyn FileSource,
+        variables: &mut dyn FnMut(&str) -> Variable,
+        options: &RenderOptions,
+    ) -> Result<Rendered, FlexibleError> {
+        let mut host = FileHost {
+            flexible: self,
+            files,
+            variables,
+            includes: BTreeMap::new(),
+        };
+        let rendering = self.program.render(&self.settings, &mut host, options)?;
+        let settings = rendering.missing_settings.into_iter().map(settings_gap);
+        let includes = rendering.missing_includes.into_iter().map(|missing| Gap {
+            position: missing.position,
+            kind: GapKind::Include {
+                path: self.include_path(&missing.name),
+                name: missing.name,
+            },
+        });
+        let values = rendering.missing_values.into_iter().map(|position| Gap {
+            position,
+            kind: GapKind::Value,
+        });
+        let secrets = rendering.secrets.into_iter();
+        let secrets =
+            secrets.filter(|it| it.value.len() >= MIN_SECRET_BYTES && !is_trivial_value(&it.value));
+        Ok(Rendered {
+            text: rendering.text,
+            gaps: settings.chain(includes).chain(values).collect(),
+            includes: host.includes,
+            secrets: secrets.map(|it| (it.value, it.variable)).collect(),
+        })
+    }
+}
+
+fn settings_gap(missing: SettingsReference) -> Gap {
+    Gap {
+        position: missing.position,
+        kind: GapKind::Settings { name: missing.name },
+    }
+}
+
+/// The files directly inside `dir` whose names end in `suffix`, in alphabetical order.
+fn read_all(
+    files: &dyn FileSource,
+    variable: &'static str,
+    dir: Option<&str>,
+    suffix: &str,
+) -> Result<Vec<SourceFile>, FlexibleError> {
+    let Some(dir) = dir else {
+        return Ok(Vec::new());
+    };
+    let names = files.list(dir).map_err(|source| FlexibleError::Directory {
+        variable,
+        path: dir.to_owned(),
+        source,
+    })?;
+    let read = |name: &String| {
+        let path = join(dir, name);
+        match files.read_text(&path) {
+            Ok(text) => Ok(SourceFile { path, text }),
+            Err(source) => Err(FlexibleError::File { path, source }),
+        }
+    };
+    let wanted = names.iter().filter(|name| name.ends_with(suffix));
+    wanted.map(read).collect()
+}
+
+fn parse_settings(file: &SourceFile) -> Result<(String, Value), FlexibleError> {
+    let invalid = |reason: String| FlexibleError::Settings {
+        path: file.path.clone(),
+        reason,
+    };
+    let value = match serde_json::from_str(&file.text) {
+        Ok(Value::Null) => Value::Object(serde_json::Map::new()),
+        Ok(object @ Value::Object(_)) => object,
+        Ok(_) => return Err(invalid("put its content below a key".to_owned())),
+        Err(error) => return Err(invalid(error.to_string())),
+    };
+    let name = file.path.rsplit('/').next().unwrap_or_default();
+    Ok((name.strip_suffix(".json").unwrap_or(name).to_owned(), value))
+}
+
+struct FileHost<'h> {
+    flexible: &'h Flexible,
+    files: &'h dyn FileSource,
+    variables: &'h mut dyn FnMut(&str) -> Variable,
+    includes: BTreeMap<String, String>,
+}
+
+impl Host for FileHost<'_> {
+    fn variable(&mut self, name: &str) -> Variable {
+        (self.variables)(name)
+    }
+
+    fn include(&mut self, name: &str) -> Result<Option<String>, String> {
+        let path = self.flexible.include_path(name);
+        if let Some(text) = self.includes.get(&path) {
+            return Ok(Some(text.clone()));
+        }
+        match self.files.read_text(&path) {
+            Ok(text) => {
+                self.includes.insert(path, text.clone());
+                Ok(Some(text))
+            }
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(format!("cannot include {path}: {error}")),
+        }
+    }
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    use io::ErrorKind::{IsADirectory, NotADirectory, NotFound};
+    matches!(error.kind(), NotFound | IsADirectory | NotADirectory)
+}

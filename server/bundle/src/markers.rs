@@ -1,0 +1,97 @@
+//! Markers stand for variables while a template is rendered for publication, and become references afterwards.
+
+use serde_json::Value;
+
+use crate::{Reference, has_reference};
+
+/// Begins a marker. It differs from `${`, which the template itself may contain.
+const MARK: &str = "$@{";
+
+pub(crate) fn marker(reference: &Reference<'_>) -> String {
+    reference.to_string().replacen("${", MARK, 1)
+}
+
+/// A rendered text whose markers have become references.
+pub(crate) struct Unmarked {
+    pub text: String,
+    pub has_references: bool,
+}
+
+/// Turns the markers in JSON text into references. A marker outside of quotes stands for a JSON value, such as `true`, whatever its
+/// variable is called. With `keeps_own`, a `${` that the template wrote is a reference, too; otherwise it is escaped.
+pub(crate) fn unmark_json(rendered: &str, keeps_own: bool) -> Unmarked {
+    if !rendered.contains(MARK) {
+        return Unmarked {
+            text: rendered.into(),
+            has_references: keeps_own,
+        };
+    }
+    let escaped = if keeps_own {
+        rendered.into()
+    } else {
+        rendered.replace("${", "$${")
+    };
+    let (mut text, mut rest) = (String::new(), escaped.as_str());
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    while let Some((before, after)) = rest.split_once(MARK) {
+        for sign in before.chars() {
+            is_quoted ^= sign == '"' && !is_escaped;
+            is_escaped = sign == '\\' && !is_escaped;
+        }
+        let (inner, after) = after.split_once('}').unwrap_or((after, ""));
+        text += before;
+        text += &if is_quoted {
+            format!("${{{inner}}}")
+        } else {
+            let name = inner.strip_prefix("secret:").unwrap_or(inner);
+            format!("\"${{json:{name}}}\"")
+        };
+        rest = after;
+    }
+    Unmarked {
+        text: text + rest,
+        has_references: true,
+    }
+}
+
+/// The same for YAML and TOML, where the references are only shown and never filled in.
+pub(crate) fn unmark_text(rendered: &str) -> String {
+    rendered.replace(MARK, "${")
+}
+
+/// Whether filling in the references gives what the template would render. Keys are never filled in, and an unquoted variable in a
+/// list may hold several items or none.
+pub(crate) fn references_suffice(value: &Value) -> bool {
+    let is_json_reference =
+        |item: &Value| item.as_str().is_some_and(|it| it.starts_with("${json:"));
+    match value {
+        Value::Array(items) => items
+            .iter()
+            .all(|item| !is_json_reference(item) && references_suffice(item)),
+        Value::Object(members) => members
+            .iter()
+            .all(|(key, member)| !has_reference(key) && references_suffice(member)),
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marker_outside_of_quotes_is_json_and_the_templates_own_braces_stay_text() {
+        let rendered = r#"{"a": "\"$@{A}\\", "port": $@{PORT:-80}, "on": $@{secret:CREDENTIALS}, "lua": "${x}"}"#;
+        let expected = r#"{"a": "\"${A}\\", "port": "${json:PORT:-80}", "on": "${json:CREDENTIALS}", "lua": "$${x}"}"#;
+        let unmarked = unmark_json(rendered, false);
+        assert_eq!(
+            (unmarked.text.as_str(), unmarked.has_references),
+            (expected, true)
+        );
+        let plain = unmark_json("\"${x}\"", false);
+        assert_eq!(
+            (plain.text.as_str(), plain.has_references),
+            ("\"${x}\"", false)
+        );
+    }
+}

@@ -1,0 +1,282 @@
+//! Renders a template for publication.
+//!
+//! A template's `env "NAME"` means the environment of the gateway's machine. Where every variable is only printed into a value, the
+//! result has references that each node fills in, and it is the version. Otherwise each node renders the sources itself, and the
+//! result is a preview for checks and diffs, with placeholders for the values that the publisher does not know.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use krakend_document::Format;
+use krakend_redact::is_secret_name;
+use krakend_template::{RenderOptions, Variable, VariableUse, VariableUses};
+
+use crate::files::FileSource;
+use crate::flexible::{Flexible, FlexibleError, Gap, is_secret_variable, is_trivial_value};
+use crate::markers::{marker, references_suffice, unmark_json, unmark_text};
+use crate::references::is_name;
+use crate::{Kind, Reference};
+
+/// A template cannot be published.
+#[derive(Debug, thiserror::Error)]
+pub enum PreviewError {
+    #[error(transparent)]
+    Render(#[from] FlexibleError),
+    #[error(
+        "--var {0} would put a secret into the version: set {0} on the nodes, in `secrets_dir` or the environment"
+    )]
+    SecretValue(String),
+    #[error("the rendered template is {0}")]
+    Format(#[from] krakend_document::FormatError),
+    #[error("{reason}\nthe preview was rendered without {}: give typical values with --var NAME=VALUE", unknown.join(", "))]
+    NeedsValues {
+        reason: String,
+        unknown: Vec<String>,
+    },
+}
+
+/// The result of rendering for publication.
+#[derive(Debug, Default)]
+pub struct Preview {
+    /// JSON, unless the template itself is broken; the gateway's check then names the line.
+    pub document: String,
+    pub has_references: bool,
+    pub gaps: Vec<Gap>,
+    /// The texts of the included files, by path.
+    pub includes: BTreeMap<String, String>,
+    /// The variables that are left to the nodes.
+    pub deferred: Vec<String>,
+    /// Present when each node renders the sources: the variables that a node must have if its rendering reads them.
+    pub required_on_nodes: Option<BTreeSet<String>>,
+}
+
+/// How the variables that the publisher does not know are rendered, from the most to the least informative way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unknown {
+    /// Printed as a placeholder, and false in conditions, like an unset variable.
+    UnsetPlaceholder,
+    /// Printed as a placeholder, and true in conditions; for templates that `fail` without the variable.
+    SetPlaceholder,
+    /// Empty where the template computes with it.
+    EmptyWhenComputed,
+    Empty,
+}
+
+/// A template and the values that its publisher knows.
+pub struct Previewer<'p> {
+    flexible: &'p Flexible,
+    files: &'p dyn FileSource,
+    uses: VariableUses,
+    known: BTreeMap<String, String>,
+    keeps_own_references: bool,
+}
+
+impl<'p> Previewer<'p> {
+    /// `values` are those of `--var`. A variable that the template computes with is also taken from `environment`, unless it may be
+    /// a secret. With `keeps_own_references`, a `${NAME}` in the template's text is a reference.
+    ///
+    /// # Errors
+    /// `values` has a secret.
+    pub fn new(
+        flexible: &'p Flexible,
+        files: &'p dyn FileSource,
+        values: &BTreeMap<String, String>,
+        environment: &dyn Fn(&str) -> Option<String>,
+        keeps_own_references: bool,
+    ) -> Result<Self, PreviewError> {
+        let uses = flexible.variable_uses();
+        let is_read = |name: &str| uses.has_computed_names || uses.named.contains_key(name);
+        let mut given = values.iter().filter(|(name, _)| is_read(name));
+        if let Some((name, _)) = given.find(|it| is_secret_name(it.0) && !is_trivial_value(it.1)) {
+            return Err(PreviewError::SecretValue(name.clone()));
+        }
+        let mut known = values.clone();
+        for (name, used) in &uses.named {
+            let value = environment(name).filter(|_| *used == VariableUse::Computed);
+            let is_public = |value: &String| !is_secret_variable(name) || is_trivial_value(value);
+            if let Some(value) = value.filter(is_public) {
+                known.entry(name.clone()).or_insert(value);
+            }
+        }
+        Ok(Self {
+            flexible,
+            files,
+            uses,
+            known,
+            keeps_own_references,
+        })
+    }
+
+    /// The values that hold on nodes which have none of their own.
+    pub fn known(&self) -> &BTreeMap<String, String> {
+        &self.known
+    }
+
+    /// The variables that the template does more with than print.
+    pub fn computed(&self) -> Vec<&str> {
+        let named = self.uses.named.iter();
+        let computed =
+            named.filter(|(name, used)| **used == VariableUse::Computed || !is_name(name));
+        computed.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Whether the publisher knows every variable that cannot become a reference.
+    pub fn knows_all_computed(&self) -> bool {
+        let is_known = |name: &&str| self.known.contains_key(*name);
+        !self.uses.has_computed_names && self.computed().iter().all(is_known)
+    }
+
+    /// The environment for [`Previewer::with_references`], for a real KrakenD to render with.
+    pub fn environment(&self) -> BTreeMap<String, String> {
+        let value = |name: &String| match self.variable(name, Unknown::Empty, true) {
+            Variable::Plain(text) | Variable::Secret(text) | Variable::Placeholder(text) => text,
+        };
+        let names = self.uses.named.keys();
+        names.map(|name| (name.clone(), value(name))).collect()
+    }
+
+    /// Renders once for all nodes, with the publisher's values for computed variables. `None` if references cannot express the result.
+    ///
+    /// # Errors
+    /// The template cannot be rendered.
+    pub fn with_references(&self) -> Result<Option<Preview>, PreviewError> {
+        let mut variables = |name: &str| self.variable(name, Unknown::Empty, true);
+        let options = RenderOptions::default();
+        let rendered = self.flexible.render(self.files, &mut variables, &options)?;
+        Ok(self.finish(&rendered.text)?.map(|preview| Preview {
+            gaps: rendered.gaps,
+            includes: rendered.includes,
+            ..preview
+        }))
+    }
+
+    /// The second half of [`Previewer::with_references`], for text that was rendered with [`Previewer::environment`].
+    ///
+    /// # Errors
+    /// The text is not valid YAML or TOML.
+    pub fn finish(&self, text: &str) -> Result<Option<Preview>, PreviewError> {
+        let has_markers = unmark_text(text) != text;
+        let format = self.flexible.layout().format();
+        if has_markers && format != Format::Json {
+            return Ok(None);
+        }
+        let unmarked = unmark_json(&format.to_json(text.to_owned())?, self.keeps_own_references);
+        let parsed = serde_json::from_str(&unmarked.text);
+        if has_markers && !parsed.is_ok_and(|document| references_suffice(&document)) {
+            return Ok(None);
+        }
+        let computed = self.computed();
+        let names = self.uses.named.keys();
+        let deferred = names.filter(|name| !computed.contains(&name.as_str()));
+        Ok(Some(Preview {
+            document: unmarked.text,
+            has_references: unmarked.has_references,
+            deferred: deferred.cloned().collect(),
+            ..Preview::default()
+        }))
+    }
+
+    /// Renders the preview of a template that each node renders itself.
+    ///
+    /// # Errors
+    /// No way to render the unknown variables gives a JSON object.
+    pub fn for_nodes(&self) -> Result<Preview, PreviewError> {
+        let mut unknown = BTreeSet::new();
+        let mut first = None;
+        for way in [
+            Unknown::UnsetPlaceholder,
+            Unknown::SetPlaceholder,
+            Unknown::EmptyWhenComputed,
+            Unknown::Empty,
+        ] {
+            match self.attempt(way, &mut unknown) {
+                Ok(preview) if preview.gaps.is_empty() => return Ok(preview),
+                Ok(preview) if !matches!(first, Some(Ok(_))) => first = Some(Ok(preview)),
+                Ok(_) => {}
+                // A limit or an unsupported function would end every attempt alike.
+                Err(PreviewError::Render(error)) if !error.falls_back_to_raw_file() => {
+                    return Err(error.into());
+                }
+                Err(error) => drop(first.get_or_insert(Err(error))),
+            }
+        }
+        match first {
+            Some(Err(error)) if !unknown.is_empty() => Err(PreviewError::NeedsValues {
+                reason: error.to_string(),
+                unknown: unknown.into_iter().collect(),
+            }),
+            first => first.unwrap_or_else(|| Ok(Preview::default())),
+        }
+    }
+
+    fn attempt(
+        &self,
+        way: Unknown,
+        unknown: &mut BTreeSet<String>,
+    ) -> Result<Preview, PreviewError> {
+        let mut read: BTreeSet<String> = self.uses.named.keys().cloned().collect();
+        let mut variables = |name: &str| {
+            read.insert(name.to_owned());
+            if !self.known.contains_key(name) {
+                unknown.insert(name.to_owned());
+            }
+            self.variable(name, way, way != Unknown::Empty)
+        };
+        let options = RenderOptions {
+            placeholders_are_empty: way == Unknown::UnsetPlaceholder,
+            ..RenderOptions::default()
+        };
+        let rendered = self.flexible.render(self.files, &mut variables, &options)?;
+        let document = match self.flexible.layout().format() {
+            Format::Json => unmark_json(&rendered.text, self.keeps_own_references).text,
+            format => format.to_json(unmark_text(&rendered.text))?,
+        };
+        Format::Json.parse(&document)?;
+        // A variable whose value would end up in the document must not silently be empty there.
+        let is_required = |name: &&String| {
+            let is_printed =
+                self.uses.named.get(*name) == Some(&VariableUse::Printed { default: None });
+            let shows = |kind| document.contains(&reference(name, kind, None).to_string());
+            (is_printed && way != Unknown::Empty)
+                || [Kind::Text, Kind::Secret, Kind::Json]
+                    .into_iter()
+                    .any(shows)
+        };
+        Ok(Preview {
+            required_on_nodes: Some(read.iter().filter(is_required).cloned().collect()),
+            deferred: read.into_iter().collect(),
+            document,
+            has_references: true,
+            gaps: rendered.gaps,
+            includes: rendered.includes,
+        })
+    }
+
+    fn variable(&self, name: &str, way: Unknown, marks_printed: bool) -> Variable {
+        let known = self.known.get(name);
+        let marker_with = |default: Option<&str>| {
+            let is_secret = is_secret_variable(name) && default.is_none() && known.is_none();
+            let kind = if is_secret { Kind::Secret } else { Kind::Text };
+            marker(&reference(name, kind, default))
+        };
+        match (self.uses.named.get(name), known) {
+            (Some(VariableUse::Printed { default }), _) if marks_printed && is_name(name) => {
+                Variable::Plain(marker_with(default.as_deref()))
+            }
+            (_, Some(value)) => Variable::Plain(value.clone()),
+            _ if matches!(way, Unknown::UnsetPlaceholder | Unknown::SetPlaceholder)
+                && is_name(name) =>
+            {
+                Variable::Placeholder(marker_with(None))
+            }
+            _ => Variable::Plain(String::new()),
+        }
+    }
+}
+
+fn reference<'r>(name: &'r str, kind: Kind, default: Option<&'r str>) -> Reference<'r> {
+    Reference {
+        kind,
+        name,
+        default,
+    }
+}

@@ -1,0 +1,196 @@
+//! Templates on their way from the publisher to a node.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::files::StoredSources;
+use crate::*;
+
+type Variables<'v> = &'v [(&'v str, &'v str)];
+
+struct Node<'n>(Variables<'n>);
+
+impl Machine for Node<'_> {
+    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
+        assert!(!reference.name.contains('/'), "{}", reference.name);
+        let found = self.0.iter().find(|it| it.0 == reference.name);
+        Ok(found.map(|(name, value)| Given {
+            value: (*value).into(),
+            is_secret: is_secret_variable(name),
+        }))
+    }
+
+    fn path(&self, name: &str, _: &FileRef) -> String {
+        name.into()
+    }
+}
+
+struct Published {
+    preview: Preview,
+    manifest: Manifest,
+    sources: StoredSources,
+}
+
+/// Publishes `main` from a machine with this environment.
+fn publish(main: &str, environment: Variables<'_>) -> Result<Published, PreviewError> {
+    let layout = Layout {
+        main: "krakend.tmpl".into(),
+        settings: Some("settings".into()),
+        ..Layout::default()
+    };
+    let files = [
+        ("krakend.tmpl", main),
+        ("settings/hosts.json", r#"{"prod": "http://prod"}"#),
+        ("prod.json", "1"),
+    ];
+    let sources = StoredSources(files.map(|it| (it.0.into(), it.1.into())).into());
+    let flexible = Flexible::load(&layout, main, &sources)?;
+    let lookup = |name: &str| Some(environment.iter().find(|it| it.0 == name)?.1.to_owned());
+    let previewer = Previewer::new(&flexible, &sources, &BTreeMap::new(), &lookup, false)?;
+    let is_plain = previewer.computed().is_empty() && previewer.knows_all_computed();
+    let once = is_plain.then(|| previewer.with_references()).transpose()?;
+    let preview = once.flatten().map_or_else(|| previewer.for_nodes(), Ok)?;
+    let manifest = Manifest {
+        variables: Some(previewer.known().clone()),
+        render: preview
+            .required_on_nodes
+            .clone()
+            .map(|required| NodeRendering {
+                layout,
+                required,
+                ..NodeRendering::default()
+            }),
+        ..Manifest::default()
+    };
+    Ok(Published {
+        preview,
+        manifest,
+        sources,
+    })
+}
+
+impl Published {
+    fn on(&self, node: Variables<'_>) -> Result<Value, String> {
+        let (document, node) = (self.preview.document.as_bytes(), &Node(node));
+        let resolved = match &self.manifest.render {
+            Some(render) => render.render(document, &self.manifest, &self.sources, node)?,
+            None => resolve(document, &self.manifest, node)?,
+        };
+        Ok(serde_json::from_slice(&resolved.document).expect("JSON"))
+    }
+}
+
+#[test]
+fn printed_variables_become_references_that_released_nodes_fill_in() {
+    let main = r#"{"a": ["{{ env "A" }}"], "on": {{ env "CORS_ALLOW_CREDENTIALS" }}, "port": {{ env "P" | default 80 }}}"#;
+    let published = publish(main, &[("A", "of the publisher")]).expect("published");
+    assert_eq!(published.manifest.render, None);
+    let node = [("A", "x"), ("CORS_ALLOW_CREDENTIALS", "true")];
+    let expected = json!({"a": ["x"], "on": true, "port": 80});
+    assert_eq!(published.on(&node), Ok(expected));
+}
+
+#[test]
+fn nodes_render_variables_in_keys_lists_conditions_and_computed_names() {
+    for (main, value, expected) in [
+        (r#"{"{{ env "X" }}": 1}"#, "k", json!({"k": 1})),
+        (r#"{"l": [{{ env "X" }}]}"#, "1,2", json!({"l": [1, 2]})),
+        (
+            r#"{ {{ env "X" }} "z": 0}"#,
+            "\"a\": 1,",
+            json!({"a": 1, "z": 0}),
+        ),
+        (
+            r#"{ {{ if eq (env "X") "y" }}"a": 1{{ end }} }"#,
+            "y",
+            json!({"a": 1}),
+        ),
+        (r#"{"a": "{{ env (upper "x") }}"}"#, "v", json!({"a": "v"})),
+        (
+            r#"{"a": "{{ expandenv "$X-1" }}"}"#,
+            "v",
+            json!({"a": "v-1"}),
+        ),
+        (
+            r#"{"l": {{ splitList "," (env "X") | toJson }}}"#,
+            "a,b",
+            json!({"l": ["a", "b"]}),
+        ),
+        (
+            r#"{{ if not (env "X") }}{{ fail "set X" }}{{ end }}{"a": 1}"#,
+            "1",
+            json!({"a": 1}),
+        ),
+    ] {
+        let published = publish(main, &[]).expect(main);
+        assert!(published.manifest.render.is_some(), "{main}");
+        assert_eq!(published.on(&[("X", value)]), Ok(expected), "{main}");
+    }
+}
+
+#[test]
+fn the_publishers_value_holds_only_on_nodes_without_their_own() {
+    let main = r#"{"a": "{{ env "STAGE" | upper }}"}"#;
+    let published = publish(main, &[("STAGE", "prod")]).expect("published");
+    assert_eq!(published.on(&[]), Ok(json!({"a": "PROD"})));
+    assert_eq!(published.on(&[("STAGE", "dev")]), Ok(json!({"a": "DEV"})));
+}
+
+#[test]
+fn no_secret_gets_into_a_preview_or_an_error() {
+    let secret = [("DB_PASSWORD", "hunter2-of-the-day")];
+    let main = r#"{{ $p := env "DB_PASSWORD" }}{"a": "{{ $p }}", "b": "{{ if $p }}{{ include (b64enc $p) }}{{ end }}"}"#;
+    let published = publish(main, &secret).expect("published");
+    assert_eq!(published.manifest.variables, Some(BTreeMap::new()));
+    assert_eq!(
+        published.preview.document,
+        r#"{"a": "${secret:DB_PASSWORD}", "b": ""}"#
+    );
+    let error = published.on(&secret).expect_err("the include is missing");
+    assert!(
+        error.contains("include \"${secret:DB_PASSWORD}\""),
+        "{error}"
+    );
+    let error = published.on(&[]).expect_err("it would be empty");
+    assert!(error.contains("DB_PASSWORD is not set"), "{error}");
+}
+
+#[test]
+fn a_node_refuses_a_rendering_without_a_protection_of_the_preview() {
+    let main = r#"{"endpoints": [{"endpoint": "/a", "extra_config": {
+        {{ if ne (env "STAGE") "dev" }}"auth/validator": {"alg": "RS256"}{{ end }} }}]}"#;
+    let published = publish(main, &[]).expect("published");
+    assert!(published.on(&[("STAGE", "prod")]).is_ok());
+    let error = published.on(&[("STAGE", "dev")]).expect_err("open");
+    assert!(
+        error.contains("lacks \"auth/validator\" of endpoint GET /a"),
+        "{error}"
+    );
+}
+
+#[test]
+fn missing_includes_settings_and_values_are_gaps_for_publisher_and_node() {
+    let main = "{\"a\": \"{{ include \"nope\" }}\",\n{{ if .limits.on }}{{ end }}\n\"b\": \"{{ .hosts.dev }}\"}";
+    let gaps = publish(main, &[]).expect("rendered").preview.gaps;
+    let lines: Vec<_> = gaps.iter().map(|gap| gap.position.line).collect();
+    assert_eq!(lines, [2, 1, 3], "{gaps:?}");
+    let main = r#"{"a": "{{ index .hosts (env "STAGE") }}"}"#;
+    let published = publish(main, &[("STAGE", "prod")]).expect("published");
+    let error = published.on(&[("STAGE", "dev")]).expect_err("no such host");
+    assert!(error.starts_with("krakend.tmpl:1: "), "{error}");
+}
+
+#[test]
+fn a_template_on_a_node_reads_no_file_outside_its_bundle() {
+    let main =
+        r#"{"a": {{ include (env "FILE" | default "prod.json") }}, "b": "{{ env (env "NAME") }}"}"#;
+    let published = publish(main, &[]).expect("published");
+    assert_eq!(
+        published.on(&[("NAME", "../x")]),
+        Ok(json!({"a": 1, "b": ""}))
+    );
+    for file in ["/etc/hostname", "../../../../../etc/hostname"] {
+        assert!(published.on(&[("FILE", file)]).is_err(), "{file}");
+    }
+}
