@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::bundles::{Bundles, Ready};
+use crate::conceal;
 use crate::orders::{Decision, Order, Standing, Wanted, decide};
 use crate::runtime::{Applied, ApplyError, EngineKind, Runtime};
 use crate::store::{LastGood, Store, StoreError};
@@ -144,6 +145,7 @@ impl Applier {
         if let Some(rendered) = self.runtime.rendered_digest() {
             good.rendered = Digest(rendered);
         }
+        good.rendered = Digest(conceal::digest(&good.rendered.0));
         Some(good)
     }
 

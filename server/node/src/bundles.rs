@@ -4,15 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use krakend_bundle::{FileRef, Given, Kind, Machine, Manifest, Reference, Resolved, Spec, resolve};
+use krakend_bundle::files::StoredSources;
+use krakend_bundle::{
+    FileRef, Given, Kind, Layout, Machine, Manifest, NodeRendering, Reference, Resolved, Spec,
+    is_secret_variable, is_trivial_value, resolve,
+};
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
 
 use crate::applier::download::{self, DownloadError};
-use crate::disk;
 use crate::orders::Wanted;
 use crate::runtime::Refusal;
 use crate::settings::Settings;
+use crate::{conceal, disk, flexible};
 
 const MAX_VALUE_BYTES: u64 = 1 << 20;
 /// The programs' own settings and tokens are nothing for a configuration to read.
@@ -24,20 +28,47 @@ pub struct Bundles {
     directory: PathBuf,
     variables: BTreeMap<String, String>,
     secrets_dir: Option<PathBuf>,
+    krakend_bin: Option<PathBuf>,
 }
 
 /// A version as its gateway gets it.
 #[derive(Clone)]
-pub enum Ready {
-    Plain(Arc<Vec<u8>>),
-    Bundle(Arc<Resolved>),
+pub struct Ready {
+    published: Arc<Vec<u8>>,
+    /// Of a version that this node rendered because `FC_ENABLE` is set.
+    flexible: Option<Arc<flexible::Output>>,
+    /// Of a bundle.
+    resolved: Option<Arc<Resolved>>,
 }
 
 impl Ready {
     pub fn document(&self) -> &[u8] {
-        match self {
-            Self::Plain(document) => document,
-            Self::Bundle(resolved) => &resolved.document,
+        match (&self.resolved, &self.flexible) {
+            (Some(resolved), _) => &resolved.document,
+            (None, Some(output)) => output.text.as_bytes(),
+            (None, None) => &self.published,
+        }
+    }
+
+    /// The document that edits of the gateway's file are merged into, before [`Ready::restore`].
+    pub fn source(&self) -> &[u8] {
+        self.resolved
+            .as_ref()
+            .map_or(&self.published, |it| &it.document)
+    }
+
+    /// Turns an edited [`Ready::source`] into a document that may be published: without this node's secrets.
+    ///
+    /// # Errors
+    /// Why there is no such document.
+    pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, String> {
+        if let Some(output) = &self.flexible {
+            let text = String::from_utf8_lossy(&edited).into_owned();
+            edited = krakend_bundle::hide(text, &output.secrets).into_bytes();
+        }
+        match &self.resolved {
+            Some(resolved) => resolved.put_back(&edited),
+            None => Ok(edited),
         }
     }
 }
@@ -54,6 +85,7 @@ impl Bundles {
             directory: std::path::absolute(&directory).unwrap_or(directory),
             variables: settings.variables.clone(),
             secrets_dir: settings.secrets_dir.clone(),
+            krakend_bin: settings.krakend_bin.clone(),
         }
     }
 
@@ -101,28 +133,71 @@ impl Bundles {
 
     /// Fills the document in with the values as they are at this moment.
     pub fn ready(&self, document: &Arc<Vec<u8>>) -> Result<Ready, Refusal> {
-        let Some(manifest) = Manifest::of(document).map_err(refusal)? else {
-            return Ok(Ready::Plain(document.clone()));
+        let manifest = Manifest::of(document).map_err(refusal)?;
+        // The text of a rendered template is final, as it is for KrakenD.
+        let is_rendered = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
+        let mut ready = Ready {
+            published: document.clone(),
+            flexible: if is_rendered {
+                None
+            } else {
+                self.render_plain(document)?
+            },
+            resolved: None,
+        };
+        let Some(manifest) = manifest else {
+            return Ok(ready);
         };
         // Without its script or its keys a gateway may start, and let everybody in.
-        if let Some((name, _)) = manifest
-            .files
-            .iter()
-            .find(|(name, it)| self.read(name, it).is_none())
-        {
-            return Err(refusal(format!(
-                "this node's copy of {name} is missing or damaged"
-            )));
+        for (name, file) in &manifest.files {
+            self.require(name, file)?;
         }
-        Ok(Ready::Bundle(Arc::new(self.fill(document, &manifest)?)))
+        let resolved = match &manifest.render {
+            Some(rendering) => self.render_sources(document, &manifest, rendering)?,
+            None => self.fill(ready.document(), &manifest)?,
+        };
+        ready.resolved = Some(Arc::new(resolved));
+        Ok(ready)
+    }
+
+    fn require(&self, name: &str, file: &FileRef) -> Result<Vec<u8>, Refusal> {
+        let missing = || refusal(format!("this node's copy of {name} is missing or damaged"));
+        self.read(name, file).ok_or_else(missing)
+    }
+
+    /// With `FC_ENABLE` in its environment, KrakenD renders whatever file it is given. The node does that for both gateways.
+    fn render_plain(&self, document: &[u8]) -> Result<Option<Arc<flexible::Output>>, Refusal> {
+        let text = std::str::from_utf8(document).unwrap_or_default();
+        if !Layout::is_enabled() || !text.contains("{{") {
+            return Ok(None);
+        }
+        let layout = Layout::from_environment("krakend.json");
+        let output = disk::aside(|| flexible::render(&layout, text, self.krakend_bin.as_deref()));
+        let output =
+            output.map_err(|error| refusal(format!("FC_ENABLE is set on this node: {error}")))?;
+        let gaps = output.gaps.iter().map(ToString::to_string);
+        for warning in gaps.chain(output.warnings.iter().cloned()) {
+            tracing::warn!("rendering the version, because FC_ENABLE is set: {warning}");
+        }
+        Ok(Some(Arc::new(output)))
+    }
+
+    fn render_sources(
+        &self,
+        preview: &[u8],
+        manifest: &Manifest,
+        rendering: &NodeRendering,
+    ) -> Result<Resolved, Refusal> {
+        let sources = manifest.sources.iter();
+        let sources = sources.map(|(name, file)| Ok((name.clone(), self.require(name, file)?)));
+        let sources = StoredSources(sources.collect::<Result<_, Refusal>>()?);
+        let resolved = disk::aside(|| rendering.render(preview, manifest, &sources, self));
+        Ok(hide_secrets(resolved.map_err(refusal)?, manifest))
     }
 
     fn fill(&self, text: &[u8], manifest: &Manifest) -> Result<Resolved, Refusal> {
         let resolved = disk::aside(|| resolve(text, manifest, self)).map_err(refusal)?;
-        for (secret, reference) in &resolved.secrets {
-            krakend_log::hide(secret, reference);
-        }
-        Ok(resolved)
+        Ok(hide_secrets(resolved, manifest))
     }
 
     /// The version's specs, by name. They may name variables and secrets as its document does.
@@ -161,6 +236,17 @@ impl Bundles {
     }
 }
 
+/// Keeps the filled-in values out of log lines, refusals and digests.
+fn hide_secrets(resolved: Resolved, manifest: &Manifest) -> Resolved {
+    if manifest.variables.is_some() || manifest.render.is_some() {
+        conceal::enable();
+    }
+    for (secret, reference) in &resolved.secrets {
+        krakend_log::hide(secret, reference);
+    }
+    resolved
+}
+
 /// `None` where there is no such file. Editors and `echo` end it with a line break that nobody means.
 fn value_in(file: &Path) -> Result<Option<String>, String> {
     let failed = |why: String| format!("{}: {why}", file.display());
@@ -194,15 +280,18 @@ impl Machine for Bundles {
             .map(|dir| value_in(&dir.join(name)));
         if let Some(value) = in_file.transpose()?.flatten() {
             return Ok(Some(Given {
+                is_secret: !is_trivial_value(&value),
                 value,
-                is_secret: true,
             }));
         }
         let is_own = OWN_VARIABLES.iter().any(|it| name.starts_with(it));
         let value = std::env::var(name)
             .ok()
             .filter(|it| !it.is_empty() && !is_own);
-        Ok(value.map(|value| Given { value, is_secret }))
+        Ok(value.map(|value| Given {
+            is_secret: (is_secret || is_secret_variable(name)) && !is_trivial_value(&value),
+            value,
+        }))
     }
 
     fn path(&self, name: &str, file: &FileRef) -> String {

@@ -1,11 +1,11 @@
 //! Compares the gateways for whoever asks, one after the other.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
 use crate::control::CompareRequest;
+use crate::local_config::LocalFile;
 use crate::runtime::Runtime;
 
 /// What serves, and where its configuration is.
@@ -14,7 +14,7 @@ pub struct Comparing {
     /// The version that the cluster gave.
     pub served: Box<dyn Fn() -> Option<Arc<Vec<u8>>> + Send + Sync>,
     /// The file of a node that has none.
-    pub local: Option<PathBuf>,
+    pub local: Option<Arc<LocalFile>>,
 }
 
 impl Comparing {
@@ -47,14 +47,9 @@ impl Comparing {
     }
 
     async fn begin(&self, share: u8) -> Result<mpsc::Receiver<crate::runtime::Compared>, String> {
-        let document = match ((self.served)(), &self.local) {
-            (Some(document), _) => document,
-            (None, Some(path)) => {
-                let text = krakend_settings::read(path).map_err(|error| error.to_string())?;
-                Arc::new(text)
-            }
-            (None, None) => return Err("this node has no configuration yet".into()),
-        };
+        let local = || Some(Arc::new(self.local.as_ref()?.current()?.document.clone()));
+        let document = (self.served)().or_else(local);
+        let document = document.ok_or("this node has no configuration yet")?;
         self.runtime.compare(&document, share).await
     }
 }

@@ -4,13 +4,12 @@ mod reload;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use reload::{naming, serve_file};
+pub(crate) use reload::renew_certificates;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -24,8 +23,9 @@ use crate::desk::{self, Desk};
 use crate::disk;
 use crate::lease::LeaseKeeper;
 use crate::listen::address_of;
+use crate::local_config::{LoadError, LocalFile};
 use crate::notify::Notifier;
-use crate::runtime::{self, Moves, Runtime, RuntimeOptions};
+use crate::runtime::{self, Moves, Overrides, Runtime, RuntimeOptions};
 use crate::session::{Farewell, Follower, Phase};
 use crate::settings::Settings;
 use crate::statistics::{Sampler, Spool, Totals};
@@ -69,9 +69,11 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     });
     let taken_up = tokio::time::timeout(WRITTEN_WITHIN, &mut taking_up).await;
     let taken_up = taken_up.ok().transpose()?.transpose()?;
-    let local = local_document(&settings)?;
+    let local = local_file(&settings)?;
+    let local_config = local.as_ref().and_then(|file| file.current());
+    let local_document = local_config.as_ref().map(|it| it.document.as_slice());
     let bundles = Bundles::new(&settings);
-    let runtime = start_gateway(&settings, (&store, &bundles), local.as_deref()).await?;
+    let runtime = start_gateway(&settings, (&store, &bundles), local_document).await?;
     let applier = Arc::new(Applier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(Totals::default());
     let board = Arc::new(StatusBoard::new(
@@ -103,16 +105,18 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         async move { desk.watch_files().await }
     });
     if !applier.serve_last_good().await {
-        serve_local(runtime.as_ref(), local.as_deref(), &settings).await?;
+        local
+            .iter()
+            .for_each(|file| file.log_warnings(runtime.as_ref()));
+        serve_local(runtime.as_ref(), local_document, &settings).await?;
     }
     let session = watch::Sender::new(());
     let again = session.subscribe();
     let reload = Reload {
-        settings: settings.clone(),
+        local: local.clone(),
         notifier: notifier.clone(),
         runtime: runtime.clone(),
         applier: applier.clone(),
-        desk: desk.clone(),
         session,
     };
     tokio::spawn(reload.run(hangups));
@@ -191,7 +195,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     let comparing = Comparing {
         runtime: runtime.clone(),
         served,
-        local: settings.config.clone(),
+        local,
     };
     tokio::spawn(comparing.run(comparisons));
     let (name, request) = tokio::select! {
@@ -316,13 +320,23 @@ async fn tell_systemd(notifier: Arc<Notifier>, board: Arc<StatusBoard>) {
     }
 }
 
-fn local_document(settings: &Settings) -> anyhow::Result<Option<Vec<u8>>> {
+/// A node that has managers starts without a file that it cannot render or convert, because it may have a version to serve.
+fn local_file(settings: &Settings) -> anyhow::Result<Option<Arc<LocalFile>>> {
     let Some(path) = &settings.config else {
         return Ok(None);
     };
-    let document = krakend_settings::read(path)
-        .with_context(|| format!("the configuration {} cannot be read", path.display()))?;
-    Ok(Some(document))
+    let file = LocalFile::new(path.clone(), settings.krakend_bin.clone());
+    if let Err(error) = file.load() {
+        let message = format!(
+            "the configuration {} cannot be read: {error}",
+            path.display()
+        );
+        if settings.seeds.is_empty() || matches!(error, LoadError::Read(_)) {
+            anyhow::bail!(message);
+        }
+        tracing::error!("{message}");
+    }
+    Ok(Some(Arc::new(file)))
 }
 
 async fn start_gateway(
@@ -334,11 +348,18 @@ async fn start_gateway(
     let chosen = last.and_then(|good| good.engine);
     let last = last.and_then(|good| store.document(&good.digest, &good.body_sha256));
     let last = last.and_then(|document| bundles.ready(&Arc::new(document)).ok());
+    let overrides = Overrides::from_environment()?;
+    let first = last
+        .as_ref()
+        .map(Ready::document)
+        .or(local)
+        .unwrap_or(b"{}");
     let listen = settings
         .listen
-        .unwrap_or_else(|| address_of(last.as_ref().map(Ready::document).or(local)));
+        .unwrap_or_else(|| address_of(Some(&overrides.apply(first))));
     let kind = settings.gateway.with(settings.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, store.path("gateway"));
+    options.overrides = overrides;
     options.chosen = chosen;
     options.krakend_path.clone_from(&settings.krakend_bin);
     options.revocations = Some(store.path("revoked-tokens"));

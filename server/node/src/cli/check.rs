@@ -1,24 +1,89 @@
+//! `check` and `validate`, with KrakenD's flags, messages and exit codes.
+
+mod dump;
+
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use krakend_gateway::{Strictness, parse};
-use krakend_log::tell;
+use krakend_bundle::files::{FileSource, WorkingDirectory};
+use krakend_gateway::{Report, Strictness, Summary, check_files, parse};
+use krakend_log::{hidden, tell};
 
 use super::FAILED;
 use crate::listen::address_of;
+use crate::local_config::LocalConfig;
+use crate::runtime::Overrides;
+
+/// Warnings about things that KrakenD's schema allows. They do not fail a lint, so a Dockerfile that lints with KrakenD keeps building.
+const NOT_LINTED: [&str; 10] = [
+    "bad-host",
+    "enterprise-namespace",
+    "ignored-key",
+    "missing-file",
+    "no-host",
+    "no-telemetry",
+    "no-wildcard",
+    "parameter-name-conflict",
+    "tls",
+    "unrendered-template",
+];
+/// The embedded gateway serves such routes, and KrakenD's router panics on them.
+const ROUTE_CONFLICTS: [&str; 2] = ["parameter-name-conflict", "duplicate-endpoint"];
+/// A lint lists at most this many violations of a schema.
+const MAX_VIOLATIONS: usize = 50;
 
 #[derive(clap::Args)]
+#[command(args_override_self = true)]
 pub struct Arguments {
-    /// The configuration file
+    /// The configuration file: JSON, YAML or TOML, or a template with FC_ENABLE=1
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Also try to bind the port
+    /// Show how the configuration is interpreted; repeat for more detail
+    #[arg(short, long, action = clap::ArgAction::Count)]
+    debug: u8,
+    /// Indentation of that output [default: a tab]
+    #[arg(short, long, value_name = "TEXT", allow_hyphen_values = true)]
+    indent: Option<String>,
+    /// Also fail on routes that conflict in KrakenD's router, and warn if the port is taken
     #[arg(short, long)]
     test_gin_routes: bool,
-    /// Also report what would be ignored or handled differently
-    #[arg(short = 'n', long)]
+    /// Also fail on unknown keys and invalid values, by the built-in rules
+    #[arg(short, long, group = "linter")]
     lint: bool,
+    /// The same as --lint, which needs no network either
+    #[arg(short = 'n', long, group = "linter")]
+    lint_no_network: bool,
+    /// Also validate against this JSON Schema file; for a URL the built-in rules are used
+    #[arg(short = 's', long, value_name = "FILE", group = "linter")]
+    lint_schema: Option<String>,
+    /// Fail on every warning, including files that are missing
+    #[arg(long)]
+    strict: bool,
+    /// KrakenD ignores these.
+    #[arg(hide = true)]
+    ignored: Vec<String>,
+}
+
+/// A failed check, named for KrakenD's stage: `parsing`, `validating`, `linting` or `testing`.
+struct CheckError {
+    stage: &'static str,
+    reason: String,
+}
+
+fn failed<E: ToString>(stage: &'static str) -> impl FnOnce(E) -> CheckError {
+    move |reason| CheckError {
+        stage,
+        reason: reason.to_string(),
+    }
+}
+
+fn fail_on(stage: &'static str, reasons: Vec<String>) -> Result<(), CheckError> {
+    if reasons.is_empty() {
+        Ok(())
+    } else {
+        Err(failed(stage)(reasons.join("\n")))
+    }
 }
 
 /// As `krakend check`: everything on standard error, 0 or 1.
@@ -31,38 +96,108 @@ pub fn check(arguments: &Arguments) -> ExitCode {
     };
     tell!("Parsing configuration file: {}", path.display());
     match judge(path, arguments) {
-        Ok(()) => {
+        Ok(warnings) => {
+            for warning in warnings {
+                tell!("{}", hidden(&warning));
+            }
             tell!("Syntax OK!");
             ExitCode::SUCCESS
         }
-        Err((doing, reason)) => {
-            tell!(
-                "ERROR {doing} the configuration file:\t'{}': {reason}",
-                path.display()
-            );
+        Err(CheckError { stage, reason }) => {
+            let (path, reason) = (path.display(), hidden(&reason));
+            tell!("ERROR {stage} the configuration file:\t'{path}': {reason}");
             ExitCode::from(FAILED)
         }
     }
 }
 
-fn judge(path: &Path, arguments: &Arguments) -> Result<(), (&'static str, String)> {
-    let document = krakend_settings::read(path).map_err(|error| ("parsing", error.to_string()))?;
-    let (_, report) = parse(&document, Strictness::Strict).map_err(|report| {
-        let broken = report
-            .errors()
-            .any(|finding| finding.code == "invalid-json");
-        (
-            if broken { "parsing" } else { "validating" },
-            report.to_string(),
-        )
-    })?;
-    if arguments.lint && !report.findings.is_empty() {
-        return Err(("linting", report.to_string()));
+/// Returns the warnings of a file that passes.
+fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckError> {
+    let overrides = Overrides::from_environment().map_err(failed("parsing"))?;
+    let local = LocalConfig::load(path, None).map_err(failed("parsing"))?;
+    let document = overrides.apply(&local.document);
+    let template_warnings = local.template_warnings().into_iter();
+    let mut warnings: Vec<String> = template_warnings
+        .map(|it| format!("warning: {it}"))
+        .collect();
+    let rejected = |report: &Report| {
+        let is_unreadable = report.errors().any(|it| it.code == "invalid-json");
+        // A gap in the template is the likeliest cause.
+        let lines = [local.describe_all(report)]
+            .into_iter()
+            .chain(warnings.iter().cloned());
+        let stage = if is_unreadable {
+            "parsing"
+        } else {
+            "validating"
+        };
+        failed(stage)(lines.collect::<Vec<_>>().join("\n"))
+    };
+    let (config, report) = parse(&document, Strictness::Strict).map_err(|it| rejected(&it))?;
+    let files = check_files(&document, Strictness::Strict, &|path| {
+        WorkingDirectory.read(path)
+    });
+    if files.has_errors() {
+        return Err(rejected(&files));
     }
+    let findings = |wanted: &dyn Fn(&Summary) -> bool| -> Vec<String> {
+        let kinds = report.summary.iter().chain(&files.summary);
+        kinds
+            .filter(|kind| wanted(kind))
+            .map(|kind| local.describe(kind))
+            .collect()
+    };
+    let schema_file = arguments
+        .lint_schema
+        .as_deref()
+        .filter(|it| !it.contains("://") || it.starts_with("file://"));
+    if let Some(schema) = schema_file {
+        fail_on(
+            "linting",
+            violations(schema, &local.document).map_err(failed("linting"))?,
+        )?;
+    } else if arguments.lint || arguments.lint_no_network || arguments.lint_schema.is_some() {
+        fail_on(
+            "linting",
+            findings(&|kind| !NOT_LINTED.contains(&kind.first.code)),
+        )?;
+    }
+    if arguments.debug > 0 {
+        let indent = arguments.indent.as_deref().unwrap_or("\t");
+        tell!("{}", hidden(&dump::dump(&config, arguments.debug, indent)));
+    }
+    warnings.extend(findings(&|_| true));
     if arguments.test_gin_routes {
+        fail_on(
+            "testing",
+            findings(&|kind| ROUTE_CONFLICTS.contains(&kind.first.code)),
+        )?;
         let address = address_of(Some(&document));
-        TcpListener::bind(address)
-            .map_err(|error| ("testing", format!("cannot listen on {address}: {error}")))?;
+        if let Err(error) = TcpListener::bind(address) {
+            warnings.push(format!("warning: cannot listen on {address}: {error}"));
+        }
     }
-    Ok(())
+    if arguments.strict {
+        fail_on("validating", warnings.clone())?;
+    }
+    Ok(warnings)
+}
+
+/// Where the document violates the schema in the file `path`.
+fn violations(path: &str, document: &[u8]) -> anyhow::Result<Vec<String>> {
+    let path = path.strip_prefix("file://").unwrap_or(path);
+    let unusable = |reason: &dyn std::fmt::Display| {
+        anyhow::anyhow!("the schema {path} cannot be used: {reason}")
+    };
+    let text = WorkingDirectory
+        .read_text(path)
+        .map_err(|error| unusable(&error))?;
+    let schema = serde_json::from_str(&text).map_err(|error| unusable(&error))?;
+    let validator = jsonschema::options()
+        .build(&schema)
+        .map_err(|error| unusable(&error))?;
+    let document = serde_json::from_slice(document)?;
+    let errors = validator.iter_errors(&document).take(MAX_VIOLATIONS);
+    let lines = errors.map(|error| format!("at '{}': {}", error.instance_path(), error.masked()));
+    Ok(lines.collect())
 }

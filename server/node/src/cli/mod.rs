@@ -3,20 +3,24 @@
 mod ask;
 mod check;
 mod compare;
+mod krakend;
 mod run;
 mod shown;
 
+use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use krakend_log::{console, tell};
 use krakend_settings::{variables, without_empty_variables};
 
+use crate::runtime::Overrides;
 use crate::settings::{Partial, Settings, WrongSettings};
 use crate::{control, join_token, log, node};
+use krakend::{GatewayCommand, KrakendCli, KrakendCommand};
 
 /// Beyond the grace time: KrakenD's own stop limit, goodbye, gossip.
 const LEAVE_WITHIN: Duration = Duration::from_secs(30);
@@ -40,7 +44,7 @@ const KRAKEND_USAGE: u8 = 255;
     name = "krakend-node",
     version,
     args_conflicts_with_subcommands = true,
-    after_help = "Exit codes: 0 success, 1 runtime error, 2 usage error, 78 invalid settings; `run` and `check` exit as KrakenD does."
+    after_help = "Exit codes: 0 success, 1 runtime error, 2 usage error, 78 invalid settings; `run` and `check` exit as KrakenD does. Called through a link named `krakend`, the program behaves as that command."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -55,20 +59,16 @@ struct Cli {
     keys: Partial,
 }
 
-impl Cli {
-    fn read() -> Result<Self, clap::Error> {
-        let mut command = without_empty_variables(Self::command());
-        let matches = command.try_get_matches_from_mut(std::env::args_os())?;
-        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
-    }
+fn parse<P: Parser>(arguments: &[OsString]) -> Result<P, clap::Error> {
+    let mut command = without_empty_variables(P::command());
+    let matches = command.try_get_matches_from_mut(arguments)?;
+    P::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run one gateway from a file, without cluster or settings: KrakenD's own flags; the embedded engine, or KrakenD
-    Run(run::Arguments),
-    /// Check a configuration file, as `krakend check` does
-    Check(check::Arguments),
+    #[command(flatten)]
+    Gateway(GatewayCommand),
     /// Show who this machine's node sees in the cluster; needs no manager
     Members(Ask),
     /// Show this machine's node: managers, lease, limits, what it serves
@@ -128,10 +128,9 @@ impl Ask {
 
 /// Parses, runs, and says how it ended.
 pub fn main() -> ExitCode {
-    let cli = match Cli::read() {
-        Ok(cli) => cli,
-        Err(error) => return usage(&error),
-    };
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    let is_link = arguments.first().is_some_and(krakend::is_link);
+    let arguments = krakend::normalize(arguments, is_link);
     let tokio = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -139,11 +138,34 @@ pub fn main() -> ExitCode {
         Ok(tokio) => tokio,
         Err(error) => return fail(&anyhow::anyhow!("cannot start the runtime: {error}")),
     };
-    let code = match cli.command {
+    let code = if is_link {
+        as_krakend(&arguments, &tokio)
+    } else {
+        as_node(&arguments, &tokio)
+    };
+    // Tasks that still wait for somebody must not hold the end up.
+    tokio.shutdown_background();
+    code
+}
+
+fn as_krakend(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCode {
+    match parse::<KrakendCli>(arguments).map(|cli| cli.command) {
+        Ok(Some(KrakendCommand::Gateway(command))) => tokio.block_on(command.run()),
+        Ok(Some(KrakendCommand::Version)) => krakend::version(),
+        Ok(None) => krakend::help(),
+        Err(error) => ExitCode::from(console::explain(&error, KRAKEND_USAGE)),
+    }
+}
+
+fn as_node(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCode {
+    let cli: Cli = match parse(arguments) {
+        Ok(cli) => cli,
+        Err(error) => return usage(&error, arguments),
+    };
+    match cli.command {
         None if cli.check_settings => check_settings(cli.keys, cli.settings),
         None => tokio.block_on(serve(cli.keys, cli.settings)),
-        Some(Command::Run(arguments)) => tokio.block_on(run::run(arguments)),
-        Some(Command::Check(arguments)) => check::check(&arguments),
+        Some(Command::Gateway(command)) => tokio.block_on(command.run()),
         Some(Command::Members(ask)) => match ask.address() {
             Ok(api) => tokio.block_on(ask::members(api, ask.json)),
             Err(error) => refuse(&error.to_string()),
@@ -157,10 +179,7 @@ pub fn main() -> ExitCode {
         Some(Command::Version) => {
             answer(format_args!("krakend-node {}", env!("CARGO_PKG_VERSION")))
         }
-    };
-    // Tasks that still wait for somebody must not hold the end up.
-    tokio.shutdown_background();
-    code
+    }
 }
 
 async fn leave_cluster(arguments: Leave) -> ExitCode {
@@ -188,6 +207,7 @@ fn load(flags: Partial, file: Option<PathBuf>) -> Result<Settings, String> {
             /etc/krakend/service.yml to join a cluster, or `config: FILE` to stand alone";
         return Err(advice.into());
     }
+    Overrides::from_environment().map_err(|error| error.to_string())?;
     Ok(settings)
 }
 
@@ -236,10 +256,10 @@ async fn serve(flags: Partial, file: Option<PathBuf>) -> ExitCode {
     }
 }
 
-fn usage(error: &clap::Error) -> ExitCode {
-    let like_krakend = std::env::args()
-        .nth(1)
-        .is_some_and(|name| name == "run" || name == "check");
+fn usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+    let like_krakend = arguments
+        .get(1)
+        .is_some_and(|name| krakend::COMMANDS.iter().any(|it| name == it));
     let wrong = if like_krakend { KRAKEND_USAGE } else { USAGE };
     ExitCode::from(console::explain(error, wrong))
 }
@@ -270,6 +290,6 @@ fn fail(error: &anyhow::Error) -> ExitCode {
             false => format!("{told}: {cause}"),
         }
     });
-    tell!("krakend-node: {text}");
+    tell!("krakend-node: {}", krakend_log::hidden(&text));
     ExitCode::from(FAILED)
 }

@@ -1,3 +1,5 @@
+//! `run`: one gateway from a file, with KrakenD's flags, messages and exit codes.
+
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -6,29 +8,34 @@ use std::time::Duration;
 
 use anyhow::Context;
 use krakend_gateway::{Strictness, parse};
-use krakend_log::tell;
+use krakend_log::{hidden, tell};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{KRAKEND_USAGE, fail};
 use crate::listen::address_of;
+use crate::local_config::{LocalFile, naming};
 use crate::log::{self, LogFormat};
-use crate::node::{Signals, naming, serve_file};
-use crate::runtime::{self, ApplyError, Moves, RuntimeOptions};
+use crate::node::Signals;
+use crate::runtime::{self, ApplyError, Moves, Overrides, RuntimeOptions};
 use crate::settings::GatewayChoice;
 
 const GRACE: Duration = Duration::from_secs(30);
 
 #[derive(clap::Args)]
+#[command(args_override_self = true)]
 pub struct Arguments {
-    /// The configuration file
+    /// The configuration file: JSON, YAML or TOML, or a template with FC_ENABLE=1
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Listen here, overriding the file
+    /// Listen here, overriding the file and KRAKEND_PORT
     #[arg(short, long)]
     port: Option<u16>,
-    /// Log more
-    #[arg(short, long)]
-    debug: bool,
+    /// Open /__debug/, and log more
+    #[arg(short, long, action = clap::ArgAction::Count)]
+    debug: u8,
+    /// KrakenD ignores these.
+    #[arg(hide = true)]
+    ignored: Vec<String>,
     /// Which gateway to run
     #[arg(long, env = "KRAKEND_NODE_GATEWAY", default_value = "embedded")]
     gateway: GatewayChoice,
@@ -46,29 +53,39 @@ pub async fn run(arguments: Arguments) -> ExitCode {
         );
         return ExitCode::SUCCESS;
     };
-    let document = match krakend_settings::read(path) {
-        Ok(document) => document,
+    let mut overrides = match Overrides::from_environment() {
+        Ok(overrides) => overrides,
         Err(error) => return unreadable(path, &error.to_string()),
     };
-    // Of a KrakenD's file its own check judges, before it is used.
-    let warnings = match arguments.gateway {
-        GatewayChoice::Embedded => match parse(&document, Strictness::Strict) {
-            Ok((_, report)) => report.summary,
-            Err(report) => return unreadable(path, &report.to_string()),
-        },
-        GatewayChoice::Auto | GatewayChoice::Krakend => Vec::new(),
+    if arguments.debug > 0 {
+        overrides.open_debug_endpoint();
+    }
+    let file = LocalFile::new(path.clone(), arguments.krakend_bin.clone());
+    let config = match file.load() {
+        Ok(config) => config,
+        Err(error) => return unreadable(path, &error.to_string()),
     };
+    // A KrakenD's file is judged by that KrakenD's check, before it is used.
+    if arguments.gateway == GatewayChoice::Embedded
+        && let Err(report) = parse(&overrides.apply(&config.document), Strictness::Strict)
+    {
+        let reasons = [config.describe_all(&report)].into_iter();
+        let reasons: Vec<_> = reasons.chain(config.template_warnings()).collect();
+        return unreadable(path, &reasons.join("\n"));
+    }
     log::init(
         LogFormat::Text,
-        if arguments.debug { "debug" } else { "info" },
+        if arguments.debug > 0 { "debug" } else { "info" },
     );
-    for warning in warnings {
-        tracing::warn!("{}, {warning}", path.display());
-    }
-    match serve(&arguments, path, &document).await {
+    let source = Source {
+        path,
+        file: &file,
+        document: &config.document,
+    };
+    match serve(&arguments, source, overrides).await {
         Ok(Ended::AsAsked) => ExitCode::SUCCESS,
         Ok(Ended::Refused(words)) => {
-            tell!("{words}");
+            tell!("{}", hidden(&words));
             ExitCode::from(KRAKEND_USAGE)
         }
         Err(error) => fail(&error),
@@ -81,11 +98,29 @@ enum Ended {
     Refused(String),
 }
 
-async fn serve(arguments: &Arguments, path: &Path, document: &[u8]) -> anyhow::Result<Ended> {
+/// The file that is served, and its first content.
+struct Source<'s> {
+    path: &'s Path,
+    file: &'s LocalFile,
+    document: &'s [u8],
+}
+
+async fn serve(
+    arguments: &Arguments,
+    source: Source<'_>,
+    overrides: Overrides,
+) -> anyhow::Result<Ended> {
+    let Source {
+        path,
+        file,
+        document,
+    } = source;
     let mut signals = Signals::new()?;
     let mut hangups = signal(SignalKind::hangup())?;
-    let mut listen = address_of(Some(document));
-    if let Some(port) = arguments.port {
+    let mut listen = address_of(Some(&overrides.apply(document)));
+    // As in KrakenD, `-p 0` leaves the port to the file.
+    let port = arguments.port.filter(|port| *port != 0);
+    if let Some(port) = port {
         listen.set_port(port);
     }
     let work_dir = WorkDir::make()?;
@@ -94,11 +129,13 @@ async fn serve(arguments: &Arguments, path: &Path, document: &[u8]) -> anyhow::R
     options.krakend_path.clone_from(&arguments.krakend_bin);
     options.revocations = Some(path.with_added_extension("revoked-tokens"));
     options.drain_timeout = GRACE;
-    options.moves = match arguments.port {
+    options.overrides = overrides;
+    options.moves = match port {
         Some(_) => Moves::Ip,
         None => Moves::Everything,
     };
     let gateway = runtime::start(options).await?;
+    file.log_warnings(gateway.as_ref());
     match gateway.apply(document).await {
         Ok(_) => {}
         Err(ApplyError::Refused(refusal)) => {
@@ -110,7 +147,7 @@ async fn serve(arguments: &Arguments, path: &Path, document: &[u8]) -> anyhow::R
     let reloading = async {
         while hangups.recv().await.is_some() {
             tracing::info!("SIGHUP: reading {} anew", path.display());
-            serve_file(gateway.as_ref(), path).await;
+            file.reload(gateway.as_ref()).await;
         }
         std::future::pending().await
     };
@@ -149,8 +186,9 @@ impl Drop for WorkDir {
 
 fn unreadable(path: &Path, reason: &str) -> ExitCode {
     tell!(
-        "ERROR parsing the configuration file:\t'{}': {reason}",
-        path.display()
+        "ERROR parsing the configuration file:\t'{}': {}",
+        path.display(),
+        hidden(reason)
     );
     ExitCode::from(KRAKEND_USAGE)
 }

@@ -7,6 +7,7 @@ use krakend_proto::node::FileState;
 use sha2::{Digest, Sha256};
 
 use crate::applier::Applier;
+use crate::conceal;
 use crate::runtime::Runtime;
 use crate::store::Store;
 
@@ -59,7 +60,7 @@ fn compare(path: &Path, expected: [u8; 32]) -> FileState {
                 return FileState::default();
             }
             let reason = "the gateway's file was changed by hand, or by another program";
-            (found.to_vec(), reason.to_owned())
+            (conceal::digest(&found).to_vec(), reason.to_owned())
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             (Vec::new(), "the gateway's file was removed".to_owned())
@@ -72,7 +73,7 @@ fn compare(path: &Path, expected: [u8; 32]) -> FileState {
     FileState {
         drifted: true,
         file: path.display().to_string(),
-        expected: expected.to_vec().into(),
+        expected: conceal::digest(&expected).to_vec().into(),
         found: found.into(),
         reason,
     }

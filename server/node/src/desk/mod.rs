@@ -5,17 +5,17 @@ mod agent;
 mod drain;
 mod file;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use krakend_bundle::template::{RenderError, Template};
+use krakend_bundle::krakend::{RenderError, Template};
 use krakend_proto::node::question::Question as Asked;
 use krakend_proto::node::{Answer, Drain, FileState, LogLine, Question};
 use tokio::sync::{Semaphore, watch};
 
 use crate::applier::Applier;
-use crate::bundles::Ready;
 use crate::disk;
+use crate::local_config::LocalFile;
 use crate::runtime::Runtime;
 use crate::store::{Store, StoreError};
 
@@ -36,7 +36,7 @@ pub struct Desk {
     applier: Arc<Applier>,
     store: Arc<Store>,
     /// The configuration that the machine came with.
-    local: RwLock<Option<Vec<u8>>>,
+    local: Option<Arc<LocalFile>>,
     drain: DrainSwitch,
     file: watch::Sender<FileState>,
     places: Semaphore,
@@ -48,7 +48,7 @@ impl Desk {
         store: &Arc<Store>,
         runtime: Arc<dyn Runtime>,
         applier: Arc<Applier>,
-        local: Option<Vec<u8>>,
+        local: Option<Arc<LocalFile>>,
     ) -> Result<Self, StoreError> {
         let drain = DrainSwitch::open(store.clone())?;
         runtime.set_draining(drain.is_draining());
@@ -56,16 +56,11 @@ impl Desk {
             runtime,
             applier,
             store: store.clone(),
-            local: RwLock::new(local),
+            local,
             drain,
             file: watch::Sender::new(FileState::default()),
             places: Semaphore::new(MAX_QUESTIONS),
         })
-    }
-
-    /// The machine's own configuration has changed.
-    pub fn set_local(&self, document: Vec<u8>) {
-        *self.local.write().unwrap_or_else(PoisonError::into_inner) = Some(document);
     }
 
     /// Takes the word of an authenticated session, unless a newer one was taken.
@@ -154,7 +149,7 @@ impl Desk {
             Some(Asked::Render(asked)) => match self.render(&asked.template).await {
                 Ok(text) => answer.document = text.into(),
                 Err(RenderError::Refused(why)) => answer.refusal = why,
-                Err(RenderError::NotRun(why)) => answer.problem = why,
+                Err(RenderError::NotRun(why)) => answer.problem = why.to_string(),
             },
             // The session answers these: it has the manager to download from.
             Some(Asked::CheckDocument(_) | Asked::Prepare(_)) | None => {
@@ -170,10 +165,10 @@ impl Desk {
 
     async fn render(&self, template: &[u8]) -> Result<String, RenderError> {
         let program = self.runtime.krakend_program();
-        let program = program.ok_or_else(|| RenderError::NotRun("it runs no KrakenD".into()))?;
-        let template = serde_json::from_slice::<Template>(template);
-        let template = template.map_err(|error| RenderError::NotRun(error.to_string()))?;
-        match template.render(&program).await? {
+        let program = program.ok_or_else(|| std::io::Error::other("it runs no KrakenD"))?;
+        let template =
+            serde_json::from_slice::<Template>(template).map_err(std::io::Error::other)?;
+        match disk::aside(|| template.render(&program))? {
             text if text.len() > MAX_DOCUMENT => Err(RenderError::Refused(format!(
                 "the result has over {MAX_DOCUMENT} bytes: install KrakenD where you publish"
             ))),
@@ -184,20 +179,17 @@ impl Desk {
     /// What this node has and its fleet has not.
     fn unpublished(&self) -> Result<Vec<u8>, String> {
         let state = file::Looked::default().look(self.runtime.as_ref(), &self.applier, &self.store);
-        let local = self.local.read().unwrap_or_else(PoisonError::into_inner);
         let document = match (self.applier.applied(), state.drifted) {
             (_, true) => {
                 let found = std::fs::read(&state.file)
                     .map_err(|error| format!("{}: {error}", state.reason))?;
-                let served = self.applier.served_document();
-                let source = served.as_ref().map(Ready::document).or(local.as_deref());
-                let found = self.runtime.source_of(found, source)?;
-                match served {
+                match self.applier.served_document() {
                     // The embedded engine's file is the version, with its references.
-                    Some(Ready::Bundle(resolved)) if self.runtime.krakend_program().is_some() => {
-                        resolved.put_back(&found)?
+                    Some(_) if self.runtime.krakend_program().is_none() => found,
+                    Some(ready) => {
+                        ready.restore(self.runtime.source_of(found, Some(ready.source()))?)?
                     }
-                    _ => found,
+                    None => self.local_document(Some(found))?,
                 }
             }
             (Some(good), false) => {
@@ -206,7 +198,7 @@ impl Desk {
                     good.number
                 ));
             }
-            (None, false) => local.clone().ok_or("the node has no configuration")?,
+            (None, false) => self.local_document(None)?,
         };
         match document.len() {
             bytes if bytes > MAX_DOCUMENT => Err(format!(
@@ -214,6 +206,21 @@ impl Desk {
             )),
             _ => Ok(document),
         }
+    }
+
+    /// The machine's own configuration without the secrets of its environment, and with the edits in the gateway's file `edited`.
+    fn local_document(&self, edited: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+        let local = self.local.as_ref().and_then(|file| file.current());
+        let local = local.ok_or("the node has no configuration")?;
+        let source = local.publishable.clone().ok_or(
+            "the node's configuration is a template, and its rendering holds this machine's values: publish the directory with `config publish DIR`",
+        )?;
+        let Some(edited) = edited else {
+            return Ok(source);
+        };
+        let merged = self.runtime.source_of(edited, Some(&source))?;
+        let merged = String::from_utf8_lossy(&merged).into_owned();
+        Ok(krakend_bundle::hide(merged, &local.secrets).into_bytes())
     }
 }
 

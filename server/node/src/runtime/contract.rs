@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
+use super::Overrides;
 use super::krakend::Compared;
 
 /// Which gateway serves.
@@ -132,6 +133,9 @@ impl ApplyError {
 pub trait Runtime: Send + Sync {
     /// Which gateway this is.
     fn kind(&self) -> RuntimeKind;
+
+    /// The root keys that this gateway overrides in every document.
+    fn overrides(&self) -> &Overrides;
 
     /// The public address, with the port the system chose when 0 was asked for.
     fn local_addr(&self) -> SocketAddr;

@@ -16,8 +16,8 @@ use super::krakend::{self, Binary, Krakend, Listener};
 use super::public::PublicPort;
 use super::switch::Switch;
 use super::{
-    Applied, ApplyError, Compared, EngineKind, Refusal, Runtime, RuntimeChoice, RuntimeKind,
-    RuntimeOptions, StartError, needs,
+    Applied, ApplyError, Compared, EngineKind, Overrides, Refusal, Runtime, RuntimeChoice,
+    RuntimeKind, RuntimeOptions, StartError, needs,
 };
 use crate::disk::aside;
 
@@ -114,11 +114,16 @@ impl Runtime for Host {
         self.krakend().map_or(RuntimeKind::Embedded, Krakend::kind)
     }
 
+    fn overrides(&self) -> &Overrides {
+        &self.options.overrides
+    }
+
     fn local_addr(&self) -> SocketAddr {
         self.port.address()
     }
 
     async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
+        let document = &self.options.overrides.apply(document);
         match self.krakend() {
             Some(krakend) => krakend.check(document).await?,
             None => drop(Embedded::read(document)?),
@@ -127,6 +132,7 @@ impl Runtime for Host {
     }
 
     async fn rehearse(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError> {
+        let document = &self.options.overrides.apply(document);
         let krakend = self.reach(engine).await?;
         if engine != self.switch.position() {
             self.served.lock().await.may_leave_for(document)?;
@@ -134,7 +140,10 @@ impl Runtime for Host {
         self.port.check(document)?;
         aside(|| needs::files(document))?;
         match krakend {
-            Some(krakend) => krakend.rehearse(document).await?,
+            Some(krakend) => {
+                aside(|| needs::valid_files(document))?;
+                krakend.rehearse(document).await?;
+            }
             None => Embedded::rehearse(document)?,
         }
         // Held, so that no change finds one of its ports taken by this.
@@ -149,6 +158,7 @@ impl Runtime for Host {
         document: &[u8],
         specs: &[(String, Spec)],
     ) -> Result<(), ApplyError> {
+        let document = &self.options.overrides.apply(document);
         match self.reach(engine).await? {
             _ if specs.is_empty() => Ok(()),
             Some(krakend) => krakend.try_specs(document, specs).await,
@@ -161,6 +171,7 @@ impl Runtime for Host {
     }
 
     async fn apply(&self, document: &[u8]) -> Result<Applied, ApplyError> {
+        let document = &self.options.overrides.apply(document);
         let mut served = self.served.lock().await;
         let applied = self.apply_to(self.krakend(), document).await?;
         served.follow(document);
@@ -176,6 +187,7 @@ impl Runtime for Host {
         engine: EngineKind,
         document: &[u8],
     ) -> Result<Applied, ApplyError> {
+        let document = &self.options.overrides.apply(document);
         self.change(engine, document).await
     }
 
@@ -237,6 +249,7 @@ impl Runtime for Host {
         let krakend = self.krakend().ok_or(
             "this node runs the embedded gateway already: there is no KrakenD to compare it with",
         )?;
+        let document = &self.options.overrides.apply(document);
         krakend.compare(document, share)
     }
 

@@ -12,6 +12,7 @@ mod host;
 mod krakend;
 mod needs;
 mod options;
+mod overrides;
 pub(crate) mod process;
 mod public;
 mod specs;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 pub use contract::{Applied, ApplyError, EngineKind, Refusal, Runtime, RuntimeKind};
 pub use krakend::Compared;
 pub use options::{Moves, RuntimeChoice, RuntimeOptions, StartError};
+pub use overrides::{OverrideError, Overrides};
 
 /// Starts a runtime on its public port. Until the first `apply` it answers 503.
 ///
@@ -29,6 +31,9 @@ pub use options::{Moves, RuntimeChoice, RuntimeOptions, StartError};
 /// The port is taken, the working directory unusable, or a KrakenD asked for
 /// by name cannot be run.
 pub async fn start(options: RuntimeOptions) -> Result<Arc<dyn Runtime>, StartError> {
+    for (variable, value) in options.overrides.shown() {
+        tracing::info!(target: "gateway", "{variable}={value} overrides the configuration");
+    }
     let binary = match &options.kind {
         RuntimeChoice::Embedded => None,
         RuntimeChoice::Krakend(path) => Some(krakend::Binary::open(path).await?),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::EngineKind;
+use super::{EngineKind, Overrides};
 
 /// Which gateway to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub struct RuntimeOptions {
     pub listen: SocketAddr,
     /// What of `listen` the configurations to come may change.
     pub moves: Moves,
+    /// Root keys that differ from what the configurations say.
+    pub overrides: Overrides,
     /// A directory of this runtime's own: rendered files and process records.
     pub work_dir: PathBuf,
     /// Where the embedded engine keeps which tokens are revoked; `None` for as long as it runs.
@@ -79,6 +81,7 @@ impl RuntimeOptions {
             krakend_path: None,
             listen,
             moves: Moves::Nothing,
+            overrides: Overrides::default(),
             work_dir,
             revocations: None,
             krakend_stop_timeout: Duration::from_secs(10),
@@ -109,6 +112,12 @@ pub enum StartError {
         path: PathBuf,
         /// What happened.
         reason: String,
+    },
+    /// The program named `krakend` is this one.
+    #[error("{} is krakend-node under another name, not a real KrakenD; set `krakend_bin`, or choose the embedded gateway", path.display())]
+    StandIn {
+        /// The program asked for.
+        path: PathBuf,
     },
     /// The working directory cannot be used.
     #[error("cannot use the gateway's directory {}: {source}", path.display())]

@@ -2,6 +2,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use krakend_domain::Capability;
 use krakend_proto::node::manager_message::Message as In;
 use krakend_proto::node::node_message::Message as Out;
 use krakend_proto::node::question::Question as Asked;
@@ -107,7 +108,8 @@ impl Exchange<'_> {
             if state.kept && self.is_leaving() {
                 return Err(End::unseated());
             }
-            if gateway() != greeted_with {
+            // A restart onto another KrakenD release is answered first; each open question holds a sender.
+            if gateway() != greeted_with && state.out.strong_count() == 1 {
                 return Err(End::Anew);
             }
             if state.term.is_some() {
@@ -168,6 +170,8 @@ impl Exchange<'_> {
             checks_documents: true,
             labels: follower.settings.labels.clone().into_iter().collect(),
             prepares: true,
+            capabilities: Capability::ALL.map(|it| it.name().to_owned()).into(),
+            overrides: follower.runtime.overrides().shown().into_iter().collect(),
         }
     }
 

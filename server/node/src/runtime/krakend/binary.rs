@@ -4,9 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use krakend_bundle::krakend::STAND_IN_MARKER;
 use tokio::process::Command;
 
-use crate::runtime::{ApplyError, Refusal, StartError};
+use crate::flexible::CREDENTIALS;
+use crate::runtime::{ApplyError, Overrides, Refusal, StartError};
 
 /// `version` and `check` answer within milliseconds; a program that does not
 /// is not a KrakenD.
@@ -32,6 +34,11 @@ impl Binary {
         // KrakenD prints its version to standard error.
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text);
+        if text.contains(STAND_IN_MARKER) {
+            return Err(StartError::StandIn {
+                path: path.to_path_buf(),
+            });
+        }
         let version = version_in(&text)
             .ok_or_else(|| refuse(format!("`version` said {:?}", text.trim())))?
             .to_owned();
@@ -54,6 +61,7 @@ impl Binary {
         for path in candidates.filter(|p| p.is_file()) {
             match Self::open(&path).await {
                 Ok(binary) => return Some(binary),
+                Err(StartError::StandIn { .. }) => {}
                 Err(error) => tracing::warn!(%error, "skipping a krakend program"),
             }
         }
@@ -77,12 +85,11 @@ impl Binary {
     }
 }
 
-/// A command that sees the node's environment as a KrakenD of its own would: its licence, the variables of its flexible
-/// configuration and of templates, and what KrakenD's documentation lets one override.
+/// A command with the node's environment, such as KrakenD's licence, but without the variables that the node has applied itself.
 pub(crate) fn scrubbed(path: &Path) -> Command {
     let mut command = Command::new(path);
-    for (name, value) in std::env::vars_os() {
-        if is_left_out(&name.to_string_lossy(), &value.to_string_lossy()) {
+    for (name, _) in std::env::vars_os() {
+        if is_left_out(&name.to_string_lossy()) {
             command.env_remove(&name);
         }
     }
@@ -95,29 +102,9 @@ pub(crate) fn scrubbed(path: &Path) -> Command {
     command
 }
 
-/// The node's own secrets.
-const SECRETS: [&str; 3] = ["NODE_JOIN_TOKEN", "CM_TOKEN", "CM_SECRET"];
-/// `KRAKEND_<KEY>` overrides a root key. These are the node's to write.
-const WRITTEN_HERE: [&str; 2] = ["LISTEN_IP", "IDLE_TIMEOUT"];
-/// No text can stand for these, and images and scripts use such names for other things.
-const NEVER_MEANT: [&str; 8] = [
-    "VERSION",
-    "HOST",
-    "ENDPOINTS",
-    "EXTRA_CONFIG",
-    "TLS",
-    "CLIENT_TLS",
-    "PLUGIN",
-    "ASYNC_AGENT",
-];
-
-fn is_left_out(name: &str, value: &str) -> bool {
-    let Some(key) = name.strip_prefix("KRAKEND_") else {
-        return false;
-    };
-    let known = [&SECRETS[..], &WRITTEN_HERE, &NEVER_MEANT].concat();
-    // Kubernetes gives a service called `krakend` the port `tcp://10.0.0.1:8080`.
-    known.contains(&key) || (key == "PORT" && value.parse::<u16>().is_err())
+/// KrakenD gets a finished file: rendering or overriding it again would undo what the node wrote.
+fn is_left_out(name: &str) -> bool {
+    name == "FC_ENABLE" || CREDENTIALS.contains(&name) || Overrides::names_root_key(name)
 }
 
 async fn run(mut command: Command) -> std::io::Result<Output> {
@@ -138,29 +125,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_overrides_the_configuration_by_accident_is_kept_from_krakend() {
-        let kept = [
-            ("KRAKEND_LICENSE_BASE64", "bGljZW5jZQ=="),
-            ("KRAKEND_LICENSE_PATH", "/etc/krakend/LICENSE"),
-            ("KRAKEND_TIMEOUT", "5s"),
-            ("KRAKEND_PORT", "9000"),
-            ("KRAKEND_SERVICE_HOST", "10.0.0.1"),
-            ("KRAKEND_BACKEND_URL", "http://b"),
-            ("FC_ENABLE", "1"),
-            ("PORT", "tcp://10.0.0.1:8080"),
-        ];
-        let left_out = [
-            ("KRAKEND_PORT", "tcp://10.0.0.1:8080"),
-            ("KRAKEND_VERSION", "2.13.8"),
-            ("KRAKEND_LISTEN_IP", "0.0.0.0"),
-            ("KRAKEND_NODE_JOIN_TOKEN", "secret"),
-        ];
-        assert!(kept.iter().all(|(name, value)| !is_left_out(name, value)));
-        assert!(
-            left_out
-                .iter()
-                .all(|(name, value)| is_left_out(name, value))
-        );
+    fn krakend_sees_no_credentials_and_nothing_that_would_change_its_file() {
+        for kept in [
+            "KRAKEND_LICENSE_PATH",
+            "KRAKEND_SERVICE_HOST",
+            "KRAKEND_BACKEND_URL",
+            "PORT",
+        ] {
+            assert!(!is_left_out(kept), "{kept}");
+        }
+        for name in [
+            "FC_ENABLE",
+            "KRAKEND_PORT",
+            "KRAKEND_VERSION",
+            "KRAKEND_TLS.DISABLED",
+            "KRAKEND_NODE_JOIN_TOKEN",
+        ] {
+            assert!(is_left_out(name), "{name}");
+        }
     }
 
     #[test]

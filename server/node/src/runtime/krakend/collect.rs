@@ -53,10 +53,6 @@ impl Counters {
         }
     }
 
-    pub(crate) fn source(&self) -> Source {
-        self.source
-    }
-
     fn record(&self, statistics: &Statistics, new: Vec<BackendCalls>) -> u64 {
         let mut total = 0;
         for new in new {

@@ -2,12 +2,12 @@
 
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use krakend_bundle::Spec;
-use krakend_gateway::{RouteTable, Strictness};
+use krakend_gateway::RouteTable;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +29,9 @@ const PROBE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Starts KrakenD processes.
 pub(crate) struct Launcher {
-    pub(crate) binary: Binary,
+    pub(crate) program: PathBuf,
+    /// As the program last reported it.
+    installed_version: Mutex<String>,
     pub(crate) work_dir: PathBuf,
     pub(crate) health_timeout: Duration,
     pub(crate) abandon: CancellationToken,
@@ -51,12 +53,37 @@ impl Launcher {
         abandon: CancellationToken,
     ) -> Self {
         Self {
-            binary,
+            program: binary.path,
+            installed_version: Mutex::new(binary.version),
             work_dir,
             health_timeout,
             abandon,
             started: AtomicU64::new(0),
         }
+    }
+
+    /// The program as it is installed at this moment. An upgrade replaces it under a running node.
+    pub(crate) async fn installed(&self) -> Result<Binary, ApplyError> {
+        let binary = Binary::open(&self.program)
+            .await
+            .map_err(std::io::Error::other);
+        let binary = binary.map_err(ApplyError::io("reading KrakenD's version"))?;
+        let mut known = self
+            .installed_version
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if *known != binary.version {
+            tracing::info!(target: "gateway", "{} has changed from KrakenD {known} to {}", self.program.display(), binary.version);
+            known.clone_from(&binary.version);
+        }
+        Ok(binary)
+    }
+
+    pub(crate) fn installed_version(&self) -> String {
+        self.installed_version
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// A KrakenD that serves `source`, healthy.
@@ -100,9 +127,14 @@ impl Launcher {
         document: &Document,
         lines: fn() -> LastLines,
     ) -> Result<Arc<Live>, ApplyError> {
+        let binary = self.installed().await?;
+        let (document, translation) = document.translated_for(&binary.version)?;
+        for warning in translation.warnings.iter().filter(|_| source.is_some()) {
+            tracing::warn!(target: "gateway", "{warning}");
+        }
         let mut attempt = 1;
         loop {
-            match self.attempt(source, document, lines()).await {
+            match self.attempt(&binary, source, &document, lines()).await {
                 Ok(live) => return Ok(live),
                 Err(Failed::PortTaken(_)) if attempt < PORT_ATTEMPTS => attempt += 1,
                 Err(Failed::PortTaken(error) | Failed::Final(error)) => return Err(error),
@@ -112,6 +144,7 @@ impl Launcher {
 
     async fn attempt(
         &self,
+        binary: &Binary,
         source: Option<&[u8]>,
         document: &Document,
         lines: LastLines,
@@ -123,12 +156,12 @@ impl Launcher {
         let spare = spare_ports(1 + document.ports());
         let mut ports = spare.map_err(io("finding spare ports for the gateway"))?;
         let port = ports.remove(0);
-        let counters = Source::of(&self.binary.version, document.backends().count());
+        let counters = Source::of(&binary.version, document.backends().count());
         let rendered = document.render(counters, &ports);
         let number = self.started.fetch_add(1, Ordering::Relaxed) + 1;
         let file = self.work_dir.join(format!("gateway-{number}.json"));
         let process = GatewayProcess::spawn(
-            &self.binary,
+            binary,
             &file,
             &rendered.bytes,
             port,
@@ -142,6 +175,8 @@ impl Launcher {
             port,
             ports,
             digest: Sha256::digest(&rendered.bytes).into(),
+            version: binary.version.clone(),
+            rendered: rendered.bytes,
             routes: source.and_then(routes_of),
             rules: document.client_ip_rules(),
             is_secure: document.is_secure(),
@@ -217,13 +252,11 @@ fn not_healthy(live: &Live, reason: String) -> ApplyError {
 /// The endpoints to count requests by. KrakenD may accept what our own parser
 /// does not: such a configuration serves, and is counted without endpoints.
 fn routes_of(source: &[u8]) -> Option<RouteTable> {
-    match krakend_gateway::parse(source, Strictness::Lenient) {
-        Ok((config, _warnings)) => Some(RouteTable::new(&config)),
-        Err(report) => {
-            tracing::warn!(target: "gateway", %report, "requests cannot be told apart by endpoint");
-            None
-        }
+    let routes = krakend_gateway::parse_routes(source);
+    if routes.is_none() {
+        tracing::warn!(target: "gateway", "requests cannot be told apart by endpoint; `krakend-node check` says why");
     }
+    routes
 }
 
 /// So many loopback ports that were free a moment ago.

@@ -34,6 +34,10 @@ pub(crate) struct Live {
     /// All its other ports, in the order in which its file was written with them.
     pub(crate) ports: Vec<u16>,
     pub(crate) digest: [u8; 32],
+    /// The KrakenD release that this process runs.
+    pub(crate) version: String,
+    /// The content of `file` as it was written.
+    pub(crate) rendered: Vec<u8>,
     pub(crate) routes: Option<RouteTable>,
     pub(crate) rules: ClientIpRules,
     /// Whether it must hear that requests came over TLS, which the front door ends.
@@ -58,6 +62,10 @@ pub(crate) struct LiveParts {
     /// All its other ports, in the order in which its file was written with them.
     pub(crate) ports: Vec<u16>,
     pub(crate) digest: [u8; 32],
+    /// The KrakenD release that this process runs.
+    pub(crate) version: String,
+    /// The content of `file` as it was written.
+    pub(crate) rendered: Vec<u8>,
     pub(crate) routes: Option<RouteTable>,
     pub(crate) rules: ClientIpRules,
     pub(crate) is_secure: bool,
@@ -76,6 +84,8 @@ impl Live {
             port: parts.port,
             ports: parts.ports,
             digest: parts.digest,
+            version: parts.version,
+            rendered: parts.rendered,
             routes: parts.routes,
             rules: parts.rules,
             is_secure: parts.is_secure,

@@ -29,12 +29,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use krakend_bundle::Spec;
+use krakend_document::{Syntax, shorten_namespaces};
 use krakend_gateway::{Engine, Statistics, Strictness, parse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use binary::Binary;
-use collect::Counters;
 pub use compare::Compared;
 use compare::Comparison;
 use document::Document;
@@ -99,13 +99,18 @@ impl Krakend {
     }
 
     pub(crate) fn kind(&self) -> RuntimeKind {
+        let serving = self
+            .supervisor
+            .shared
+            .current()
+            .map(|live| live.version.clone());
         RuntimeKind::Krakend {
-            version: self.supervisor.launcher.binary.version.clone(),
+            version: serving.unwrap_or_else(|| self.supervisor.launcher.installed_version()),
         }
     }
 
     pub(crate) fn program(&self) -> &Path {
-        &self.supervisor.launcher.binary.path
+        &self.supervisor.launcher.program
     }
 
     /// KrakenD's own check, and whether the plugins load.
@@ -182,10 +187,17 @@ impl Krakend {
         let (Some(live), Some(source)) = (live, source) else {
             return Ok(found);
         };
-        let document = Document::parse(source).map_err(|refusal| refusal.text)?;
-        let counters = live.counters.as_ref().map(Counters::source);
-        let rendered = document.render(counters, &live.ports).bytes;
-        render::unrender(&found, &rendered, source)
+        let mut source: serde_json::Value =
+            serde_json::from_slice(source).map_err(|error| error.to_string())?;
+        // An edit below a short name must not end up beside the long name that it was translated from.
+        let syntaxes = [
+            Syntax::of_document(&source),
+            Some(Syntax::of_release(&live.version)),
+        ];
+        if syntaxes.contains(&Some(Syntax::V4)) {
+            shorten_namespaces(&mut source);
+        }
+        render::unrender(&found, &live.rendered, source.to_string().as_bytes())
     }
 
     pub(crate) fn rendered_digest(&self) -> Option<[u8; 32]> {

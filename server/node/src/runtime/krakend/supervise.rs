@@ -67,18 +67,30 @@ impl Supervisor {
     /// KrakenD's own check, then what the front door needs.
     pub(crate) async fn check(&self, source: &[u8]) -> Result<Document, ApplyError> {
         static CANDIDATES: AtomicU64 = AtomicU64::new(0);
+        let binary = self.launcher.installed().await?;
+        // KrakenD names lines, so it gets the author's own text unless that needs translating.
+        let parsed = Document::parse(source);
+        let translated = parsed
+            .as_ref()
+            .ok()
+            .map(|it| it.translated_for(&binary.version));
+        let translated = translated
+            .transpose()?
+            .filter(|it| !it.1.changes.is_empty());
+        let translated = translated.and_then(|it| serde_json::to_vec_pretty(it.0.root()).ok());
+        let candidate = translated.as_deref().unwrap_or(source);
         let number = CANDIDATES.fetch_add(1, Ordering::Relaxed);
         let file = self
             .launcher
             .work_dir
             .join(format!("gateway-candidate-{number}.json"));
         let writing = format!("writing {}", file.display());
-        gateway::write_private(&file, source).map_err(ApplyError::io(writing))?;
-        let checked = self.launcher.binary.check(&file).await;
+        gateway::write_private(&file, candidate).map_err(ApplyError::io(writing))?;
+        let checked = binary.check(&file).await;
         let removing = format!("removing {}", file.display());
         aside(|| std::fs::remove_file(&file)).map_err(ApplyError::io(removing))?;
         checked?;
-        Ok(Document::parse(source)?)
+        Ok(parsed?)
     }
 
     /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.

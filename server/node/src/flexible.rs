@@ -1,0 +1,132 @@
+//! Renders a configuration as KrakenD does when `FC_ENABLE` is set: with this machine's files and environment.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use krakend_bundle::files::WorkingDirectory;
+use krakend_bundle::krakend::{RenderError, find_krakend, render_in_place};
+use krakend_bundle::{
+    Flexible, FlexibleError, Gap, Layout, RenderOptions, Variable, VariableUse, is_secret_variable,
+    is_trivial_value,
+};
+
+use crate::conceal;
+
+/// The programs' own credentials, which no configuration may read.
+pub(crate) const CREDENTIALS: [&str; 3] = [
+    "KRAKEND_NODE_JOIN_TOKEN",
+    "KRAKEND_CM_TOKEN",
+    "KRAKEND_CM_SECRET",
+];
+
+/// A configuration cannot be rendered.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TemplateError {
+    #[error(transparent)]
+    Flexible(#[from] FlexibleError),
+    #[error("KrakenD cannot render it: {0}")]
+    Krakend(#[from] RenderError),
+}
+
+/// It has no `Debug`, because it may hold secrets.
+#[derive(Default)]
+pub(crate) struct Output {
+    pub text: String,
+    /// The template failed, and `text` is the input, which KrakenD goes on with as well.
+    pub is_raw: bool,
+    pub gaps: Vec<Gap>,
+    pub warnings: Vec<String>,
+    /// Each secret with the action that prints it.
+    pub secrets: BTreeMap<String, String>,
+}
+
+/// Renders `text`, the layout's main file. Functions that only a real KrakenD has are handed to one, preferably `krakend`. Blocks.
+pub(crate) fn render(
+    layout: &Layout,
+    text: &str,
+    krakend: Option<&Path>,
+) -> Result<Output, TemplateError> {
+    let output = match render_here(layout, text) {
+        Ok(output) => output,
+        Err(error) if error.is_unsupported_function() => {
+            let krakend = find_krakend(krakend).ok_or(error)?;
+            let text = render_in_place(&krakend, layout, text, &CREDENTIALS)?;
+            let variables = krakend_settings::variables();
+            let secrets = variables.filter(|(name, value)| {
+                is_secret_variable(name) && !is_trivial_value(value) && text.contains(value)
+            });
+            Output {
+                secrets: secrets
+                    .map(|(name, value)| (value, action(&name)))
+                    .collect(),
+                text,
+                ..Output::default()
+            }
+        }
+        // Lua's `{{1, 2}}` in a plain file is such a case.
+        Err(error) if error.falls_back_to_raw_file() && is_document(layout, text) => Output {
+            text: text.to_owned(),
+            is_raw: true,
+            warnings: vec![format!(
+                "{error}; like KrakenD, the gateway uses the file without rendering it, so every {{{{ … }}}} in it is served as text"
+            )],
+            ..Output::default()
+        },
+        Err(error) => return Err(error.into()),
+    };
+    if output.text != text {
+        conceal::enable();
+    }
+    for (secret, stand_in) in &output.secrets {
+        krakend_log::hide(secret, stand_in);
+    }
+    Ok(output)
+}
+
+fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
+    let flexible = Flexible::load(layout, text, &WorkingDirectory)?;
+    let uses = flexible.variable_uses();
+    let mut unset = Vec::new();
+    let mut variables = |name: &str| {
+        let value = std::env::var(name).ok();
+        let value = value.filter(|_| !CREDENTIALS.contains(&name));
+        let needs_value = uses.named.get(name) == Some(&VariableUse::Printed { default: None });
+        if value.is_none() && needs_value && !unset.iter().any(|it| it == name) {
+            unset.push(name.to_owned());
+        }
+        match value.unwrap_or_default() {
+            value if is_secret_variable(name) && !is_trivial_value(&value) => {
+                Variable::Secret(value)
+            }
+            value => Variable::Plain(value),
+        }
+    };
+    let rendered = flexible.render(&WorkingDirectory, &mut variables, &RenderOptions::default())?;
+    let unset = unset.iter();
+    let secrets = rendered.secrets.into_iter();
+    Ok(Output {
+        text: rendered.text,
+        is_raw: false,
+        gaps: rendered.gaps,
+        warnings: unset
+            .map(|name| {
+                format!("the variable {name} is not set, so the template prints nothing for it")
+            })
+            .collect(),
+        secrets: secrets
+            .map(|(value, name)| (value, action(&name)))
+            .collect(),
+    })
+}
+
+fn is_document(layout: &Layout, text: &str) -> bool {
+    let format = krakend_document::Format::of_path(&layout.main);
+    format
+        .parse(text)
+        .is_ok_and(|document| document.is_object())
+}
+
+/// Backticks need no escaping in JSON.
+fn action(variable: &str) -> String {
+    format!("{{{{ env `{variable}` }}}}")
+}

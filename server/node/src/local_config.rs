@@ -1,0 +1,146 @@
+//! A configuration file on this machine: that of `run` and `check`, and a node's `config`.
+
+mod reload;
+
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use krakend_bundle::{Gap, Layout};
+use krakend_document::{Format, FormatError};
+use krakend_gateway::{Report, Severity, Summary};
+use krakend_settings::TextError;
+
+use crate::flexible::{self, TemplateError};
+
+pub use reload::LocalFile;
+pub(crate) use reload::naming;
+
+/// A configuration file cannot be turned into a document.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoadError {
+    #[error(transparent)]
+    Read(io::Error),
+    #[error(transparent)]
+    Text(#[from] TextError),
+    #[error(transparent)]
+    Template(#[from] TemplateError),
+    #[error("it is {0}")]
+    Format(#[from] FormatError),
+    #[error("cannot write {}, which FC_OUT names: {source}", path.display())]
+    Output { path: PathBuf, source: io::Error },
+}
+
+/// A loaded file. It has no `Debug`, because it may hold secrets.
+pub(crate) struct LocalConfig {
+    /// JSON, as the gateway gets it.
+    pub document: Vec<u8>,
+    /// The file as a version could hold it; `None` for a template that is not JSON itself.
+    pub publishable: Option<Vec<u8>>,
+    pub gaps: Vec<Gap>,
+    /// Each secret that the template filled in, with the action that prints it.
+    pub secrets: BTreeMap<String, String>,
+    warnings: Vec<String>,
+    /// Whether line numbers in `document` are those of the file.
+    is_verbatim: bool,
+}
+
+impl LocalConfig {
+    /// Reads the file as KrakenD does: rendered if `FC_ENABLE` is set, and as YAML or TOML if its name says so. Blocks.
+    pub fn load(path: &Path, krakend: Option<&Path>) -> Result<Self, LoadError> {
+        let bytes = krakend_settings::read(path).map_err(LoadError::Read)?;
+        let text = krakend_settings::decode(&bytes)?;
+        let layout = Layout::from_environment(path.to_string_lossy());
+        let output = Layout::is_enabled().then(|| flexible::render(&layout, &text, krakend));
+        let output = output.transpose()?.unwrap_or_else(|| flexible::Output {
+            text: text.clone(),
+            is_raw: true,
+            ..flexible::Output::default()
+        });
+        let mut format = Format::of_path(path);
+        if !output.is_raw {
+            format = layout.format();
+            layout
+                .output
+                .iter()
+                .try_for_each(|path| write_output(path.as_ref(), &output.text))?;
+        }
+        let is_rendered = output.text != text;
+        let document = format.to_json(output.text)?;
+        let publishable = if is_rendered {
+            Format::Json.parse(&text).is_ok().then(|| text.clone())
+        } else {
+            Some(document.clone())
+        };
+        Ok(Self {
+            is_verbatim: document == text,
+            document: document.into_bytes(),
+            publishable: publishable.map(String::into_bytes),
+            gaps: output.gaps,
+            secrets: output.secrets,
+            warnings: output.warnings,
+        })
+    }
+
+    /// Everything that went wrong while rendering, without stopping it.
+    pub fn template_warnings(&self) -> Vec<String> {
+        let gaps = self.gaps.iter().map(ToString::to_string);
+        gaps.chain(self.warnings.iter().cloned()).collect()
+    }
+
+    /// One finding. Where the document was rendered or converted, its JSON pointer says more than its line.
+    pub fn describe(&self, kind: &Summary) -> String {
+        let pointer = &kind.first.pointer;
+        match (self.is_verbatim, pointer.is_empty()) {
+            (true, _) => kind.to_string(),
+            (false, true) => format!("in the rendered text (FC_OUT=FILE saves it), {kind}"),
+            (false, false) => format!("at {pointer} of the resulting JSON, {kind}"),
+        }
+    }
+
+    /// The findings, one a line.
+    pub fn describe_all(&self, report: &Report) -> String {
+        let lines: Vec<_> = report
+            .summary
+            .iter()
+            .map(|kind| self.describe(kind))
+            .collect();
+        lines.join("\n")
+    }
+
+    /// Logs the warnings of the template and of `report`. A protection that has no effect is logged as an error.
+    pub fn log_warnings(&self, path: &Path, report: &Report) {
+        for warning in self.template_warnings() {
+            tracing::warn!("{warning}");
+        }
+        let kinds = report.summary.iter();
+        for kind in kinds.filter(|kind| kind.first.severity == Severity::Warning) {
+            let (path, text) = (path.display(), self.describe(kind));
+            if kind.first.drops_protection {
+                tracing::error!("NOT PROTECTED: {path}, {text}");
+            } else {
+                tracing::warn!("{path}, {text}");
+            }
+        }
+    }
+}
+
+/// Only the owner may read it, as with KrakenD: it holds the template's secrets.
+fn write_output(path: &Path, text: &str) -> Result<(), LoadError> {
+    let write = || {
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        let mut file = options.open(path)?;
+        if file.metadata()?.is_file() {
+            // The file may have existed with wider permissions. One of another owner keeps them.
+            let _ = file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600));
+        }
+        file.write_all(text.as_bytes())
+    };
+    write().map_err(|source| LoadError::Output {
+        path: path.to_owned(),
+        source,
+    })
+}

@@ -1,0 +1,170 @@
+//! Serves a local configuration file, and reloads it with the checks of a publication.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use krakend_gateway::{Strictness, check, unprotected};
+
+use super::{LoadError, LocalConfig};
+use crate::disk;
+use crate::runtime::{ApplyError, EngineKind, Runtime};
+
+/// A reload that was not carried out.
+#[derive(Debug, thiserror::Error)]
+enum ReloadError {
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    #[error("{}\nto serve it all the same, restart the gateway", .0.join("\n"))]
+    Unsafe(Vec<String>),
+    #[error(transparent)]
+    Gateway(#[from] ApplyError),
+}
+
+/// A configuration file, with the content that was last loaded from it.
+pub struct LocalFile {
+    path: PathBuf,
+    krakend: Option<PathBuf>,
+    current: RwLock<Option<Arc<LocalConfig>>>,
+}
+
+impl LocalFile {
+    /// `krakend` is the program that renders functions which this one lacks.
+    pub(crate) fn new(path: PathBuf, krakend: Option<PathBuf>) -> Self {
+        Self {
+            path,
+            krakend,
+            current: RwLock::default(),
+        }
+    }
+
+    pub(crate) fn current(&self) -> Option<Arc<LocalConfig>> {
+        let current = self.current.read();
+        current.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The first load. Like KrakenD, it accepts what a reload would refuse.
+    pub(crate) fn load(&self) -> Result<Arc<LocalConfig>, LoadError> {
+        let config = Arc::new(self.read()?);
+        self.set_current(config.clone());
+        Ok(config)
+    }
+
+    /// Logs what is doubtful in the current content, for the gateway that `runtime` runs.
+    pub(crate) fn log_warnings(&self, runtime: &dyn Runtime) {
+        if let Some(config) = self.current() {
+            config.log_warnings(&self.path, &check(&config.document, strictness(runtime)));
+        }
+    }
+
+    /// Serves the file as it is at this moment. If that fails, the gateway keeps its configuration.
+    pub(crate) async fn reload(&self, runtime: &dyn Runtime) {
+        // Standard input can be read only once.
+        if krakend_settings::is_standard(&self.path) {
+            return crate::node::renew_certificates(runtime).await;
+        }
+        let file = self.path.display();
+        match self.try_reload(runtime).await {
+            Ok(()) => {
+                self.log_warnings(runtime);
+                tracing::info!("reloaded {file}");
+            }
+            Err(error) => {
+                let reason = naming(&self.path, &error.to_string());
+                tracing::error!(
+                    "cannot reload {file}, keeping the previous configuration: {reason}"
+                );
+            }
+        }
+    }
+
+    async fn try_reload(&self, runtime: &dyn Runtime) -> Result<(), ReloadError> {
+        let config = self.read()?;
+        let regressions = self.regressions(&config, strictness(runtime));
+        if !regressions.is_empty() {
+            return Err(ReloadError::Unsafe(regressions));
+        }
+        runtime
+            .rehearse(runtime.kind().engine(), &config.document)
+            .await?;
+        runtime.apply(&config.document).await?;
+        self.set_current(Arc::new(config));
+        Ok(())
+    }
+
+    /// The gaps and ineffective protections of `next` that the current content does not have.
+    fn regressions(&self, next: &LocalConfig, strictness: Strictness) -> Vec<String> {
+        let current = self.current();
+        let known_gaps = current.as_ref().map_or(&[][..], |it| &it.gaps);
+        // Line numbers move with every edit, so gaps are matched by file and kind, each at most once.
+        let mut unmatched: Vec<_> = known_gaps.iter().collect();
+        let gaps = next.gaps.iter().filter(|gap| {
+            let mut known = unmatched.iter();
+            let index =
+                known.position(|it| it.kind == gap.kind && it.position.file == gap.position.file);
+            index.map(|index| unmatched.swap_remove(index)).is_none()
+        });
+        let mut reasons: Vec<String> = gaps.map(ToString::to_string).collect();
+        let known = current
+            .as_ref()
+            .map(|it| unprotected(&it.document))
+            .unwrap_or_default();
+        let added = &unprotected(&next.document) - &known;
+        if !added.is_empty() {
+            let findings = check(&next.document, strictness).findings;
+            let findings = findings.iter().filter(|it| added.contains(&it.subject));
+            reasons.extend(findings.map(ToString::to_string));
+            if reasons.is_empty() {
+                reasons.extend(added);
+            }
+        }
+        reasons
+    }
+
+    fn read(&self) -> Result<LocalConfig, LoadError> {
+        disk::aside(|| LocalConfig::load(&self.path, self.krakend.as_deref()))
+    }
+
+    fn set_current(&self, config: Arc<LocalConfig>) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Some(config);
+    }
+}
+
+fn strictness(runtime: &dyn Runtime) -> Strictness {
+    match runtime.kind().engine() {
+        EngineKind::Embedded => Strictness::Strict,
+        EngineKind::Krakend => Strictness::Lenient,
+    }
+}
+
+/// KrakenD's words about a file. It was shown a copy, which nobody knows who has not written this.
+pub(crate) fn naming(path: &Path, words: &str) -> String {
+    let (mut named, mut rest) = (String::new(), words);
+    while let Some(at) = rest.find("/gateway-candidate-") {
+        let before = &rest[..at];
+        let begins = ["'", ": "].map(|mark| before.rfind(mark).map(|found| found + mark.len()));
+        let begin = begins.into_iter().flatten().max().unwrap_or(0);
+        let length = rest[at..].find(".json").map(|found| found + ".json".len());
+        named.push_str(&rest[..begin]);
+        named.push_str(&path.display().to_string());
+        rest = &rest[at + length.unwrap_or(rest.len() - at)..];
+    }
+    named + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn krakend_s_words_name_the_file_that_was_given() {
+        let words = |file: &str| {
+            format!(
+                "Parsing configuration file: {file}\nERROR parsing the configuration file:\t'{file}': EOF"
+            )
+        };
+        let shown = words("/tmp/a b/gateway-candidate-12.json");
+        let named = naming(Path::new("/etc/krakend.json"), &shown);
+        assert_eq!(named, words("/etc/krakend.json"));
+        assert_eq!(naming(Path::new("/a"), "no file"), "no file");
+    }
+}

@@ -1,0 +1,241 @@
+//! `KRAKEND_<KEY>` variables, which override root keys of the configuration. The node applies them, so both gateways follow them.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use krakend_gateway::{Strictness, as_krakend_reads, check};
+use serde_json::{Map, Value};
+
+const PREFIX: &str = "KRAKEND_";
+/// No text can stand for these keys, and images and scripts use such names for other things.
+const NEVER_MEANT: [&str; 8] = [
+    "version",
+    "host",
+    "endpoints",
+    "extra_config",
+    "tls",
+    "client_tls",
+    "plugin",
+    "async_agent",
+];
+
+/// A variable names a root key, and its value does not fit that key.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the environment variable {variable} overrides the configuration, but {reason}")]
+pub struct OverrideError {
+    variable: String,
+    reason: String,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct Override {
+    variable: String,
+    text: String,
+    /// The keys from the root down.
+    path: Vec<String>,
+    /// `text`, converted as KrakenD converts it.
+    value: Value,
+}
+
+/// The overrides in force.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Overrides(Vec<Override>);
+
+impl Overrides {
+    /// The overrides in this process's environment.
+    ///
+    /// # Errors
+    /// A value does not fit its key.
+    pub fn from_environment() -> Result<Self, OverrideError> {
+        Self::from_variables(krakend_settings::variables())
+    }
+
+    fn from_variables(
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, OverrideError> {
+        let sorted: BTreeMap<String, String> = variables.into_iter().collect();
+        let mut overrides = Self::default();
+        for (variable, text) in sorted {
+            let text = text.trim();
+            let meant = root_path(&variable).filter(|path| !is_accidental(path, text));
+            if let Some(path) = meant {
+                overrides.0.push(Override::read(variable, text, path)?);
+            }
+        }
+        Ok(overrides)
+    }
+
+    /// Adds what `run -d` does.
+    pub fn open_debug_endpoint(&mut self) {
+        self.0.push(Override {
+            variable: "--debug".into(),
+            text: "true".into(),
+            path: vec!["debug_endpoint".into()],
+            value: true.into(),
+        });
+    }
+
+    /// Whether KrakenD would read this variable as a root key. It must not see these: the node has applied or ignored them.
+    pub(crate) fn names_root_key(variable: &str) -> bool {
+        root_path(variable).is_some()
+    }
+
+    /// Variables and values, without anything that looks like a secret.
+    pub fn shown(&self) -> BTreeMap<String, String> {
+        let shown = |it: &Override| {
+            let is_secret = it
+                .path
+                .iter()
+                .any(|key| krakend_redact::is_secret_name(key));
+            if is_secret {
+                krakend_redact::placeholder(None)
+            } else {
+                krakend_redact::without_secrets(&it.text)
+            }
+        };
+        let all = self.0.iter();
+        all.map(|it| (it.variable.clone(), shown(it))).collect()
+    }
+
+    /// The document with the overrides. They are appended as members, which win over earlier ones of the same name, so that
+    /// findings keep their line numbers. What is no JSON object is left for the gateway's check.
+    pub fn apply<'d>(&self, document: &'d [u8]) -> Cow<'d, [u8]> {
+        let parsed = (!self.0.is_empty()).then(|| serde_json::from_slice(document).ok());
+        let (Some(Value::Object(root)), Some(body)) = (
+            parsed.flatten(),
+            document.trim_ascii_end().strip_suffix(b"}"),
+        ) else {
+            return document.into();
+        };
+        let mut members = Value::Object(Map::new());
+        for Override { path, value, .. } in &self.0 {
+            let written = root.keys().find(|key| key.eq_ignore_ascii_case(&path[0]));
+            let key = written.unwrap_or(&path[0]);
+            if members.get(key).is_none() && path.len() > 1 {
+                members[key] = root.get(key).cloned().unwrap_or_default();
+            }
+            set(&mut members[key], &path[1..], value.clone());
+        }
+        let comma = if root.is_empty() { "" } else { "," };
+        let appended = format!("{comma}{}\n", &members.to_string()[1..]);
+        [body, appended.as_bytes()].concat().into()
+    }
+}
+
+impl Override {
+    fn read(variable: String, text: &str, path: Vec<String>) -> Result<Self, OverrideError> {
+        let document = document_with(&path, text.into());
+        let pointer = path.iter().fold(String::new(), |mut pointer, key| {
+            krakend_redact::push_token(&mut pointer, key);
+            pointer
+        });
+        let report = check(document.to_string().as_bytes(), Strictness::Lenient);
+        if let Some(error) = report.errors().find(|it| it.pointer == pointer) {
+            let reason = error.message.clone();
+            return Err(OverrideError { variable, reason });
+        }
+        let converted = as_krakend_reads(&document).pointer(&pointer).cloned();
+        Ok(Self {
+            variable,
+            text: text.to_owned(),
+            path,
+            value: converted.unwrap_or_else(|| text.into()),
+        })
+    }
+}
+
+/// The keys that a variable names, if the first is a root key. As in KrakenD, underscores stay and dots nest.
+fn root_path(variable: &str) -> Option<Vec<String>> {
+    let name = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
+    let path: Vec<String> = name.split('.').map(str::to_owned).collect();
+    krakend_gateway::is_root_key(&path[0]).then_some(path)
+}
+
+fn is_accidental(path: &[String], text: &str) -> bool {
+    match path {
+        _ if text.is_empty() => true,
+        // Kubernetes gives a service called `krakend` the port `tcp://10.0.0.1:8080`.
+        [key] if key == "port" => text.contains("://"),
+        [key] => NEVER_MEANT.contains(&key.as_str()),
+        _ => false,
+    }
+}
+
+fn document_with(path: &[String], value: Value) -> Value {
+    let mut document = serde_json::json!({"version": 3});
+    set(&mut document, path, value);
+    document
+}
+
+fn set(slot: &mut Value, path: &[String], value: Value) {
+    let Some((key, rest)) = path.split_first() else {
+        *slot = value;
+        return;
+    };
+    if !slot.is_object() {
+        *slot = Value::Object(Map::new());
+    }
+    set(&mut slot[key], rest, value);
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn overrides(variables: &[(&str, &str)]) -> Result<Overrides, OverrideError> {
+        Overrides::from_variables(variables.iter().map(|it| (it.0.into(), it.1.into())))
+    }
+
+    #[test]
+    fn variables_override_root_keys_with_their_types_and_move_no_line() {
+        let overrides = overrides(&[
+            ("KRAKEND_PORT", "9000\r"),
+            ("KRAKEND_TIMEOUT", "5s"),
+            ("KRAKEND_DEBUG_ENDPOINT", "false"),
+            ("KRAKEND_TLS.DISABLED", "true"),
+        ]);
+        let document =
+            "{\"version\": 3,\n\"Port\": \"$PORT\", \"tls\": {\"public_key\": \"a\"}\n}\n";
+        let applied = overrides
+            .expect("valid")
+            .apply(document.as_bytes())
+            .into_owned();
+        assert!(applied.starts_with(document.trim_end_matches(['}', '\n']).as_bytes()));
+        let expected = json!({
+            "version": 3, "Port": 9000, "timeout": "5s", "debug_endpoint": false, "tls": {"public_key": "a", "disabled": true},
+        });
+        assert_eq!(
+            serde_json::from_slice::<Value>(&applied).ok(),
+            Some(expected)
+        );
+    }
+
+    #[test]
+    fn names_that_other_tools_set_override_nothing() {
+        let accidental = overrides(&[
+            ("KRAKEND_PORT", "tcp://10.0.0.1:8080"),
+            ("KRAKEND_PORT_8080_TCP_PORT", "8080"),
+            ("KRAKEND_SERVICE_HOST", "10.0.0.1"),
+            ("KRAKEND_VERSION", "2.13.8"),
+            ("KRAKEND_HOST", "gateway"),
+            ("KRAKEND_TIMEOUT", ""),
+            ("KRAKEND_NODE_NAME", "gw"),
+            ("PORT", "1"),
+        ]);
+        assert_eq!(accidental, Ok(Overrides::default()));
+    }
+
+    #[test]
+    fn a_value_that_does_not_fit_names_its_variable() {
+        for (name, value) in [
+            ("KRAKEND_TIMEOUT", "5"),
+            ("KRAKEND_PORT", "eighty"),
+            ("KRAKEND_PORT", "70000"),
+        ] {
+            let error = overrides(&[(name, value)]).expect_err(value).to_string();
+            assert!(error.contains(name), "{error}");
+        }
+    }
+}
