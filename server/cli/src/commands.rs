@@ -39,7 +39,7 @@ pub enum Command {
         #[command(flatten)]
         list: nodes::List,
     },
-    /// Configuration versions: publish, adopt, check, list, show, diff, rollback, export, wait
+    /// Configuration versions: publish, adopt, check, list, show, diff, rollback, export, wait, migrate
     #[command(subcommand)]
     Config(configuration::Config),
     /// Show each node's progress with its fleet's newest version; staged rollouts: list, show, watch, pause, resume, approve,
@@ -83,9 +83,16 @@ pub enum Command {
 }
 
 /// Runs one command against a manager.
-pub async fn run(command: Command, options: &Client) -> anyhow::Result<()> {
-    let client = ApiClient::new(options)?;
+pub async fn run(
+    command: Command,
+    options: &Client,
+    check_files: configuration::FileCheck,
+) -> anyhow::Result<()> {
     let output = options.output;
+    if let Command::Config(configuration::Config::Migrate(migrate)) = &command {
+        return migrate.run(output);
+    }
+    let client = ApiClient::new(options)?;
     match command {
         Command::Status(watch) => status::run(&client, watch, output).await,
         Command::Managers { command, watch } => {
@@ -97,7 +104,7 @@ pub async fn run(command: Command, options: &Client) -> anyhow::Result<()> {
             None => list.run(&client, output).await,
             Some(command) => command.run(&client, output).await,
         },
-        Command::Config(config) => config.run(&client, output).await,
+        Command::Config(config) => config.run(&client, output, check_files).await,
         Command::Rollout { command, of } => match command {
             None => of.run(&client, output).await,
             Some(command) => command.run(&client, output).await,

@@ -1,7 +1,9 @@
 //! `config …`: versions of a fleet's configuration.
 
 mod back;
+mod check;
 mod lost;
+mod migrate;
 mod new;
 mod publish;
 mod source;
@@ -32,6 +34,7 @@ use super::{
 };
 use new::{Adopt, Publish};
 use publish::{After, changes, secrets, tell};
+pub use source::FileCheck;
 use source::Reading;
 
 #[derive(Subcommand)]
@@ -54,6 +57,8 @@ pub enum Config {
         #[command(flatten)]
         reading: Reading,
     },
+    /// Rewrite a file to syntax version 4, that of KrakenD 3, and say what changed; needs no manager
+    Migrate(migrate::Migrate),
     /// Versions of a fleet, newest first
     List {
         /// Fleet to use
@@ -148,9 +153,14 @@ pub enum Config {
 }
 
 impl Config {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+    pub async fn run(
+        self,
+        client: &ApiClient,
+        output: Output,
+        check_files: FileCheck,
+    ) -> anyhow::Result<()> {
         let fleet = self.fleet().to_owned();
-        let done = self.carry_out(client, output).await;
+        let done = self.carry_out(client, output, check_files).await;
         match done {
             Err(error) => Err(with_fleets(client, error, &fleet).await),
             done => done,
@@ -169,12 +179,19 @@ impl Config {
             | Self::Wait { fleet, .. } => fleet,
             // The node names it.
             Self::Adopt(_) => "",
+            Self::Migrate(_) => "",
         }
     }
 
-    async fn carry_out(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+    async fn carry_out(
+        self,
+        client: &ApiClient,
+        output: Output,
+        check_files: FileCheck,
+    ) -> anyhow::Result<()> {
         match self {
-            Self::Publish(publish) => publish.run(client, output).await,
+            Self::Publish(publish) => publish.run(client, output, check_files).await,
+            Self::Migrate(migrate) => migrate.run(output),
             Self::Adopt(adopt) => adopt.run(client, output).await,
             Self::Check {
                 file,
@@ -182,7 +199,13 @@ impl Config {
                 reading,
             } => {
                 let source = reading.read(client, (&file, &fleet), output).await?;
-                check(client, (&file, source.document), &fleet, output).await
+                source.check_files(check_files)?;
+                let request = check::CheckRequest {
+                    file: &file,
+                    fleet: &fleet,
+                    allow_warnings: reading.allow_warnings,
+                };
+                request.send(client, source.document, output).await
             }
             Self::List {
                 fleet,
@@ -343,40 +366,6 @@ async fn version_path(
 ) -> anyhow::Result<String> {
     let number = number_or_newest(client, fleet, number).await?;
     Ok(format!("/v1/fleets/{}/versions/{number}", encode(fleet)))
-}
-
-async fn check(
-    client: &ApiClient,
-    (file, body): (&Path, Vec<u8>),
-    fleet: &str,
-    output: Output,
-) -> anyhow::Result<()> {
-    let summary = matches!(output, Output::Table);
-    let ask = Ask {
-        method: Method::POST,
-        path: format!("/v1/fleets/{}/check?summary={summary}", encode(fleet)),
-        headers: vec![("content-type", "application/json".into())],
-        body,
-        only_reads: true,
-        ..Ask::default()
-    };
-    let answer = client.ask(ask).await?;
-    // A list: that is all an older manager gives, and what programs read here.
-    let checked = match serde_json::from_slice(&answer) {
-        Ok(findings) => api::Checked {
-            findings,
-            ..api::Checked::default()
-        },
-        Err(_) => serde_json::from_slice(&answer)?,
-    };
-    output.print(&checked.findings, |findings| {
-        let mut lines = tables::findings(findings, &checked.summary);
-        lines.push(format!(
-            "{} can be published to fleet {fleet}",
-            file.display()
-        ));
-        lines.join("\n")
-    })
 }
 
 /// Between two versions, or between a version and a file. Without a number the API takes the newest.

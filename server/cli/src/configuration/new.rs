@@ -8,7 +8,7 @@ use krakend_log::tell;
 use super::{
     lost,
     publish::{self, After, Told},
-    source::Reading,
+    source::{FileCheck, Reading},
 };
 use crate::{
     Output,
@@ -19,6 +19,7 @@ use crate::{
 };
 
 const CONFIRMED: &str = "confirm_removals=true";
+const ALLOW_WARNINGS: &str = "allow_warnings=true";
 
 #[derive(clap::Args)]
 pub struct Publish {
@@ -59,6 +60,9 @@ pub struct Adopt {
     /// Do not count requests for endpoints that it removes against a staged rollout
     #[arg(short, long)]
     yes: bool,
+    /// Accept an edit with a protection that has no effect, such as a misspelt token check
+    #[arg(long)]
+    allow_warnings: bool,
     #[command(flatten)]
     after: After,
     #[command(flatten)]
@@ -66,13 +70,24 @@ pub struct Adopt {
 }
 
 impl Publish {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+    pub async fn run(
+        self,
+        client: &ApiClient,
+        output: Output,
+        check_files: FileCheck,
+    ) -> anyhow::Result<()> {
         let fleet = self.fleet.as_str();
         let source = self
             .reading
             .read(client, (&self.file, fleet), output)
             .await?;
+        source.check_files(check_files)?;
         let mut parameters = self.start.prepare(client, fleet).await?;
+        parameters.extend(
+            self.reading
+                .allow_warnings
+                .then(|| ALLOW_WARNINGS.to_owned()),
+        );
         let (mut parent, mut confirmed) = (self.parent, self.yes);
         if output == Output::Table {
             // Whoever thinks about the question must not undo what comes meanwhile.
@@ -98,6 +113,9 @@ impl Adopt {
         let fleet = node.fleet.as_str();
         let mut parameters = self.start.prepare(client, fleet).await?;
         parameters.extend(self.yes.then(|| CONFIRMED.to_owned()));
+        // A node without a version already serves its own file.
+        let is_served = node.applied_version.is_none() && node.drift.is_none();
+        parameters.extend((self.allow_warnings || is_served).then(|| ALLOW_WARNINGS.to_owned()));
         let ask = Ask {
             path: nodes::path(&node, "/document"),
             ..Ask::default()
@@ -182,7 +200,7 @@ mod tests {
             .map(|(status, body)| (*status, body.to_string()));
         let (client, asked) = made::manager(answers.collect()).await;
         let command: Publish = typed(&line).expect("a command");
-        let done = command.run(&client, Output::Json).await;
+        let done = command.run(&client, Output::Json, |_, _| Vec::new()).await;
         (done, asked.try_iter().collect())
     }
 

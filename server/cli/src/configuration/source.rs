@@ -8,10 +8,11 @@ use http::Method;
 use krakend_bundle::{
     FileRef, KEY, MAX_BYTES, Manifest, Spec, for_each_file, has_reference, has_secret, inside,
 };
+use krakend_document::Format;
 use krakend_log::tell;
 use serde_json::Value;
 
-use super::template;
+use super::template::{self, TemplateRequest};
 use crate::{
     Output,
     client::{ApiClient, Ask},
@@ -20,22 +21,37 @@ use crate::{
 };
 
 /// Looked for in a directory, in this order.
-const MAIN: [&str; 2] = ["krakend.tmpl", "krakend.json"];
+const MAIN: [&str; 5] = [
+    "krakend.tmpl",
+    "krakend.json",
+    "krakend.yml",
+    "krakend.yaml",
+    "krakend.toml",
+];
 const SPECS: &str = "specs";
+/// A template's branch may name such a file although the preview does not.
+const SCRIPT_SUFFIXES: [&str; 3] = [".lua", ".graphql", ".gql"];
+
+/// Compiles the scripts and key sets that a document names, read through the callback, and returns the errors. The program that
+/// has the gateway's code passes it in.
+pub type FileCheck = fn(&[u8], &dyn Fn(&str) -> std::io::Result<Vec<u8>>) -> Vec<String>;
 
 /// How a configuration is read.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Bundles and variables")]
 pub struct Reading {
-    /// In a directory, the file to start from [default: krakend.tmpl or krakend.json]
+    /// In a directory, the file to start from [default: krakend.tmpl, .json, .yml, .yaml or .toml]
     #[arg(long, value_name = "FILE")]
     main: Option<String>,
     /// Have each node fill in ${NAME} and ${NAME:-default}; implied by --var and by any ${secret:NAME}
     #[arg(long)]
     variables: bool,
-    /// The value of a variable on nodes that have none of their own, and in a template's conditions; can be repeated
+    /// The value of a variable on nodes that have none of their own, and in a template's preview; can be repeated
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = variable)]
     values: Vec<(String, String)>,
+    /// Accept a protection that has no effect, such as a misspelt token check, and a template's missing includes, settings and values
+    #[arg(long)]
+    pub allow_warnings: bool,
 }
 
 fn variable(text: &str) -> Result<(String, String), String> {
@@ -60,6 +76,27 @@ impl Source {
         file
     }
 
+    /// Refuses broken scripts and key sets. A manager's check cannot, because it does not get the files.
+    pub fn check_files(&self, check: FileCheck) -> anyhow::Result<()> {
+        let Ok(Some(manifest)) = Manifest::of(&self.document) else {
+            return Ok(());
+        };
+        let read = |path: &str| {
+            let content = manifest
+                .files
+                .get(path)
+                .and_then(|it| self.contents.get(&it.sha256));
+            Ok(content.ok_or(std::io::ErrorKind::NotFound)?.clone())
+        };
+        let errors = check(&self.document, &read);
+        ensure!(
+            errors.is_empty(),
+            "the bundle is refused:\n  {}",
+            errors.join("\n  ")
+        );
+        Ok(())
+    }
+
     /// Stores the files, which comes before their version.
     pub async fn store(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
         for (sha256, content) in &self.contents {
@@ -76,6 +113,15 @@ impl Source {
     }
 }
 
+/// A configuration before its manifest is attached.
+#[derive(Default)]
+struct Draft {
+    text: String,
+    manifest: Manifest,
+    source: Source,
+    notes: Vec<String>,
+}
+
 impl Reading {
     pub async fn read(
         &self,
@@ -83,48 +129,38 @@ impl Reading {
         (path, fleet): (&Path, &str),
         output: Output,
     ) -> anyhow::Result<Source> {
-        let mut notes = Vec::new();
-        let (mut source, mut manifest) = (Source::default(), Manifest::default());
-        let values: BTreeMap<_, _> = self.values.iter().cloned().collect();
-        let mut has_variables = self.variables || !values.is_empty();
-        let text = if path.is_dir() {
-            let main = self.main_in(path)?;
-            let mut text = text_of(&path.join(&main))?;
-            has_variables |= has_secret(&text);
-            if template::is_one(&main, &text, path) {
-                let found = template::gather(path, &main)?;
-                has_variables |= found.files.values().any(|it| has_secret(it));
-                let sources = found
-                    .files
-                    .iter()
-                    .map(|(name, it)| (name.clone(), source.add(it.clone().into_bytes())));
-                manifest.sources = sources.collect();
-                let rendered = template::render(client, fleet, found, &values, &mut notes).await?;
-                (text, has_variables) = krakend_bundle::template::finish(&rendered, has_variables);
-            }
-            manifest.files = files(path, &text, &mut source, &mut notes)?;
-            manifest.specs = specs(path, &mut source)?;
-            has_variables |= manifest
-                .specs
-                .values()
-                .any(|it| has_secret(&String::from_utf8_lossy(&source.contents[&it.sha256])));
-            text
+        let draft = if path.is_dir() {
+            self.read_directory(client, fleet, path, &self.main_in(path)?)
+                .await?
         } else {
             ensure!(
                 self.main.is_none(),
                 "--main is for a directory, and {} is none",
                 path.display()
             );
-            source.document = read(path)?;
-            let text = krakend_settings::decode(&source.document).unwrap_or_default();
-            // One that was exported has its manifest, and stays as it is.
-            has_variables |= has_secret(&text) && Manifest::of(text.as_bytes()) == Ok(None);
-            if !has_variables {
-                return Ok(source);
+            let document = read(path)?;
+            let text = krakend_settings::decode(&document).unwrap_or_default();
+            if path.is_file() && template::is_certainly_template(&path.to_string_lossy(), &text) {
+                let (dir, main) = directory_of(path)?;
+                self.read_directory(client, fleet, &dir, &main).await?
+            } else {
+                // One that was exported has its manifest, and stays as it is.
+                let has_secrets = has_secret(&text) && Manifest::of(text.as_bytes()) == Ok(None);
+                if !self.has_references() && !has_secrets && Format::of_path(path) == Format::Json {
+                    return Ok(Source {
+                        document,
+                        ..Source::default()
+                    });
+                }
+                self.plain(path, text, has_secrets)?
             }
-            text
         };
-        manifest.variables = has_variables.then_some(values);
+        let Draft {
+            text,
+            manifest,
+            mut source,
+            notes,
+        } = draft;
         manifest.check_size().map_err(|why| anyhow!(why))?;
         if manifest != Manifest::default() {
             ensure!(
@@ -141,21 +177,152 @@ impl Reading {
         Ok(source)
     }
 
+    fn has_references(&self) -> bool {
+        self.variables || !self.values.is_empty()
+    }
+
+    fn values(&self) -> BTreeMap<String, String> {
+        self.values.iter().cloned().collect()
+    }
+
+    /// A file that is no template.
+    fn plain(&self, path: &Path, text: String, has_secrets: bool) -> anyhow::Result<Draft> {
+        let format = Format::of_path(path);
+        let mut draft = Draft {
+            text: format
+                .to_json(text)
+                .with_context(|| format!("reading {}", path.display()))?,
+            ..Draft::default()
+        };
+        if format != Format::Json {
+            draft.notes.push(format!(
+                "{} is {format}; it is published as JSON, and findings name lines of that",
+                path.display()
+            ));
+        }
+        draft.manifest.variables = (self.has_references() || has_secrets).then(|| self.values());
+        Ok(draft)
+    }
+
+    async fn read_directory(
+        &self,
+        client: &ApiClient,
+        fleet: &str,
+        dir: &Path,
+        main: &str,
+    ) -> anyhow::Result<Draft> {
+        let text = text_of(&dir.join(main))?;
+        let mut source = Source::default();
+        let specs = specs(dir, &mut source)?;
+        let mut spec_texts = source
+            .contents
+            .values()
+            .map(|it| String::from_utf8_lossy(it));
+        let has_secrets = has_secret(&text) || spec_texts.any(|it| has_secret(&it));
+        let request = TemplateRequest {
+            client,
+            fleet,
+            dir,
+            main,
+            text: &text,
+            values: &self.values(),
+            has_references: self.has_references() || has_secrets,
+            allows_gaps: self.allow_warnings,
+        };
+        let rendered = if template::may_be_template(main, &text, dir) {
+            request.render().await?
+        } else {
+            None
+        };
+        let mut draft = match rendered {
+            None => self.plain(&dir.join(main), text, has_secrets)?,
+            Some(rendered) => {
+                let mut manifest = Manifest {
+                    variables: rendered.variables,
+                    render: rendered.render,
+                    ..Manifest::default()
+                };
+                for (name, text) in rendered.sources {
+                    for path in named_scripts(&text).filter(|_| manifest.render.is_some()) {
+                        if let Some(found) = locate(dir, path) {
+                            manifest
+                                .files
+                                .insert(path.to_owned(), source.add(content_of(&found)?));
+                        }
+                    }
+                    manifest.sources.insert(name, source.add(text.into_bytes()));
+                }
+                Draft {
+                    text: rendered.document,
+                    manifest,
+                    notes: rendered.notes,
+                    ..Draft::default()
+                }
+            }
+        };
+        draft
+            .manifest
+            .files
+            .extend(files(dir, &draft.text, &mut source, &mut draft.notes)?);
+        draft.manifest.specs = specs;
+        draft.source = source;
+        Ok(draft)
+    }
+
     fn main_in(&self, dir: &Path) -> anyhow::Result<String> {
-        if let Some(main) = &self.main {
-            return inside(main)
+        let recorded = template::recorded_layout(dir)?.map(|layout| layout.main);
+        if let Some(main) = self.main.clone().or(recorded) {
+            return inside(&main)
                 .with_context(|| format!("--main {main} is not inside {}", dir.display()));
         }
         let found = MAIN.into_iter().find(|it| dir.join(it).is_file());
         let none = || {
             format!(
-                "{} has neither {}: name the configuration with --main",
+                "{} has none of {}: name the configuration with --main",
                 dir.display(),
-                MAIN.join(" nor ")
+                MAIN.join(", ")
             )
         };
         found.map(Into::into).with_context(none)
     }
+}
+
+/// The directory and the main file of a template that was named directly. As for KrakenD, paths start at the working directory, if
+/// the file is below it.
+fn directory_of(file: &Path) -> anyhow::Result<(PathBuf, String)> {
+    let below_here = file
+        .to_str()
+        .filter(|_| file.is_relative())
+        .and_then(inside);
+    if let Some(main) = below_here {
+        return Ok((".".into(), main));
+    }
+    let parts = file
+        .parent()
+        .zip(file.file_name().and_then(|it| it.to_str()));
+    let (dir, main) = parts.with_context(|| format!("{} has no usable name", file.display()))?;
+    Ok((dir.into(), main.into()))
+}
+
+/// The quoted texts in a template's source that look like paths of scripts, queries or key sets.
+fn named_scripts(text: &str) -> impl Iterator<Item = &str> {
+    let pieces: Vec<&str> = text.split('"').collect();
+    let is_path = |index: usize| {
+        SCRIPT_SUFFIXES.iter().any(|it| pieces[index].ends_with(it))
+            || (index >= 2 && pieces[index - 2] == "jwk_local_path")
+    };
+    let paths: Vec<&str> = (0..pieces.len())
+        .filter(|it| is_path(*it))
+        .map(|it| pieces[it])
+        .collect();
+    paths.into_iter()
+}
+
+/// Where the directory has the file that a configuration calls `path`.
+fn locate(dir: &Path, path: &str) -> Option<PathBuf> {
+    inside(path)
+        .map(|it| dir.join(it))
+        .filter(|it| it.is_file())
 }
 
 /// A manager of the first release would hand the references to its nodes as they are.
@@ -234,10 +401,7 @@ fn files(
     );
     let mut files = BTreeMap::new();
     for (path, key) in named.into_iter().filter(|(path, _)| !has_reference(path)) {
-        match inside(&path)
-            .map(|it| dir.join(it))
-            .filter(|it| it.is_file())
-        {
+        match locate(dir, &path) {
             Some(found) => drop(files.insert(path, source.add(content_of(&found)?))),
             None => notes.push(format!(
                 "{path} (`{key}`) is not in {}: each node must have it",

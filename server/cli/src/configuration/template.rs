@@ -1,215 +1,239 @@
-//! A flexible configuration becomes one document, by the KrakenD of this machine or that of a node.
+//! Turns a flexible configuration into a version: a document, and every file that rendering it may read.
+
+mod gaps;
+mod layout;
+mod with_krakend;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::Context;
 use krakend_api as api;
-use krakend_bundle::template::{RenderError, Template, Use};
-use krakend_bundle::{Kind, inside};
-use krakend_redact::{is_secret_name, may_name_secret};
-
-use super::source::{listed, text_of};
-use crate::{
-    client::{ApiClient, Ask},
-    commands::encode,
+use krakend_bundle::files::{FileSource, PublishedDirectory, join, stored_name};
+use krakend_bundle::{
+    Flexible, FlexibleError, Layout, NodeRendering, Preview, PreviewError, Previewer, has_secret,
+    preview_digest,
 };
+use krakend_document::Format;
 
-/// KrakenD's variables for the three directories, and the names that these mostly have.
-const DIRECTORIES: [(&str, &str); 3] = [
-    ("FC_SETTINGS", "settings"),
-    ("FC_PARTIALS", "partials"),
-    ("FC_TEMPLATES", "templates"),
-];
-/// Three nodes may be asked in turn.
-const NODES_WITHIN: Duration = Duration::from_secs(90);
+use super::source::listed;
+use crate::{client::ApiClient, nodes};
 
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|it| !it.is_empty())
+pub use layout::recorded_layout;
+
+/// The feature level from which nodes can be told to render.
+const NODE_RENDERING_LEVEL: u32 = 12;
+
+/// A template that is to be published.
+pub struct TemplateRequest<'r> {
+    pub client: &'r ApiClient,
+    pub fleet: &'r str,
+    pub dir: &'r Path,
+    pub main: &'r str,
+    pub text: &'r str,
+    /// Those of `--var`.
+    pub values: &'r BTreeMap<String, String>,
+    /// Whether a `${NAME}` in the template's text is a reference.
+    pub has_references: bool,
+    pub allows_gaps: bool,
 }
 
-/// A document may hold `{{` for other reasons, such as Lua tables, so it takes a sign.
-pub fn is_one(main: &str, text: &str, dir: &Path) -> bool {
-    let has_parts = DIRECTORIES
-        .iter()
-        .any(|(_, usual)| dir.join(usual).is_dir());
-    let is_no_json = serde_json::from_str::<serde::de::IgnoredAny>(text).is_err();
-    let reads_variables = text.contains("{{ env ") || text.contains("{{env ");
-    text.contains("{{")
-        && (main.ends_with(".tmpl")
-            || variable("FC_ENABLE").is_some()
-            || has_parts
-            || is_no_json
-            || reads_variables)
+/// A rendered template.
+pub struct RenderedTemplate {
+    pub document: String,
+    /// By stored name.
+    pub sources: BTreeMap<String, String>,
+    /// As in the manifest.
+    pub variables: Option<BTreeMap<String, String>>,
+    pub render: Option<NodeRendering>,
+    /// For the publisher to read.
+    pub notes: Vec<String>,
 }
 
-/// The template with all that it may include.
-pub fn gather(dir: &Path, main: &str) -> anyhow::Result<Template> {
-    let mut names = vec![main.to_owned()];
-    let mut found = Vec::new();
-    for (name, usual) in DIRECTORIES {
-        let below = match variable(name) {
-            None => dir.join(usual).is_dir().then(|| usual.to_owned()),
-            Some(path) => Some(within(dir, &path).with_context(|| {
-                format!(
-                    "{name} is {path}, which is no directory inside {}",
-                    dir.display()
-                )
-            })?),
+fn reads_variables(text: &str) -> bool {
+    let mut actions = text.split("{{").skip(1);
+    actions.any(|action| action.trim_start_matches(['-', ' ']).starts_with("env "))
+}
+
+/// Whether the file can only be a template.
+pub fn is_certainly_template(main: &str, text: &str) -> bool {
+    main.ends_with(".tmpl") || (text.contains("{{") && Format::of_path(main).parse(text).is_err())
+}
+
+/// A valid document may hold `{{` for other reasons, such as Lua tables, so it takes another sign.
+pub fn may_be_template(main: &str, text: &str, dir: &Path) -> bool {
+    let has_sign =
+        Layout::is_enabled() || layout::has_usual_directories(dir) || reads_variables(text);
+    is_certainly_template(main, text) || (text.contains("{{") && has_sign)
+}
+
+impl TemplateRequest<'_> {
+    /// `None` where the file turns out to be a plain document.
+    pub async fn render(&self) -> anyhow::Result<Option<RenderedTemplate>> {
+        let files = PublishedDirectory(self.dir.to_owned());
+        let flexible = match layout::load(&files, self.main, self.text) {
+            Err(error) if self.is_plain_after(&error) => return Ok(None),
+            loaded => loaded?,
         };
-        if let Some(below) = &below {
-            names.extend(listed(dir, below)?);
+        let mut sources = self.sources(&flexible, &files)?;
+        let has_references = self.has_references || sources.values().any(|it| has_secret(it));
+        let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
+        let previewer =
+            Previewer::new(&flexible, &files, self.values, &environment, has_references)?;
+        let mut notes = Vec::new();
+        let preview = match self.preview(&previewer).await {
+            Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
+                let (preview, by) = with_krakend::render(self, &flexible, &previewer, &sources)
+                    .await
+                    .with_context(|| error.to_string())?;
+                notes.push(format!("{} was rendered by {by}", self.main));
+                preview
+            }
+            preview => preview?,
+        };
+        notes.extend(gaps::judge(&preview, &previewer, self)?);
+        for (path, text) in &preview.includes {
+            sources.insert(stored(path)?, text.clone());
         }
-        found.push(below);
-    }
-    let files = names
-        .into_iter()
-        .map(|name| Ok((name.clone(), text_of(&dir.join(name))?)));
-    let mut found = found.into_iter();
-    Ok(Template {
-        main: main.into(),
-        settings: found.next().flatten(),
-        partials: found.next().flatten(),
-        templates: found.next().flatten(),
-        files: files.collect::<anyhow::Result<_>>()?,
-        environment: BTreeMap::new(),
-    })
-}
-
-/// Relative to the directory, or to where the command runs.
-fn within(dir: &Path, path: &str) -> Option<String> {
-    inside(path).filter(|it| dir.join(it).is_dir()).or_else(|| {
-        let (whole, dir) = (
-            Path::new(path).canonicalize().ok()?,
-            dir.canonicalize().ok()?,
+        notes.extend(self.describe(&preview, &previewer));
+        sources.insert(
+            Layout::FILE.into(),
+            format!("{:#}\n", serde_json::to_value(flexible.layout())?),
         );
-        inside(whole.strip_prefix(dir).ok()?.to_str()?)
-    })
-}
+        let render = match preview.required_on_nodes {
+            None => None,
+            Some(required) => Some(NodeRendering {
+                layout: flexible.layout().clone(),
+                required,
+                fills_references: has_references,
+                allows_gaps: self.allows_gaps,
+                preview_sha256: preview_digest(&serde_json::from_str(&preview.document)?),
+            }),
+        };
+        let variables = if render.is_some() {
+            previewer.known()
+        } else {
+            self.values
+        };
+        Ok(Some(RenderedTemplate {
+            variables: preview.has_references.then(|| variables.clone()),
+            document: preview.document,
+            sources,
+            render,
+            notes,
+        }))
+    }
 
-fn krakend() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut on_path = std::env::split_paths(&path).map(|dir| dir.join("krakend"));
-    on_path.find(|it| it.is_file())
-}
+    /// Like KrakenD, takes a valid document that is no valid template as it is, unless that would leave a variable unfilled.
+    fn is_plain_after(&self, error: &FlexibleError) -> bool {
+        error.falls_back_to_raw_file()
+            && !is_certainly_template(self.main, self.text)
+            && !reads_variables(self.text)
+    }
 
-/// Decides for each variable whether the nodes fill it in or it is known here. `known` has the value of this machine.
-fn settle(
-    template: &mut Template,
-    known: impl Fn(&str) -> Option<String>,
-    notes: &mut Vec<String>,
-) -> anyhow::Result<()> {
-    let uses = template.uses();
-    ensure!(
-        !uses.others,
-        "the template reads variables whose names it computes (`env .name`, `expandenv`), so they cannot be left to the nodes: write `env \"NAME\"`, or ${{NAME}} with --variables"
-    );
-    let mut deferred = Vec::new();
-    for (name, used) in &uses.named {
-        let is_secret = is_secret_name(name) || may_name_secret(name);
-        match (used, known(name)) {
-            (Use::Printed(default), _) => {
-                let kind = if is_secret && default.is_none() {
-                    Kind::Secret
-                } else {
-                    Kind::Text
-                };
-                template.defer(name, kind, default.as_deref());
-                deferred.push(name.as_str());
-            }
-            (Use::Computed, Some(_)) if is_secret_name(name) => bail!(
-                "the template computes with the secret {name}, which would end up in the version: print it alone, as {{{{ env \"{name}\" }}}}, so that each node fills it in"
-            ),
-            (Use::Computed, Some(value)) => {
-                notes.push(format!(
-                    "the template computes with {name}, so its value here holds for all nodes"
-                ));
-                template.environment.insert(name.clone(), value);
-            }
-            (Use::Computed, None) => bail!(
-                "the template computes with {name}, so it must be known when you publish: set it here, or use `--var {name}=VALUE` (or `--var {name}=` for none)"
-            ),
+    /// Nodes render only where they must, so that other bundles stay readable for every node.
+    async fn preview(&self, previewer: &Previewer<'_>) -> Result<Preview, PreviewError> {
+        let renders_once = previewer.knows_all_computed()
+            && (previewer.computed().is_empty() || !self.nodes_can_render().await);
+        let once = renders_once.then(|| previewer.with_references());
+        once.transpose()?
+            .flatten()
+            .map_or_else(|| previewer.for_nodes(), Ok)
+    }
+
+    /// A request that fails counts as yes: publishing then reports the cause.
+    async fn nodes_can_render(&self) -> bool {
+        let level = self
+            .client
+            .get::<api::FeatureLevel>("/v1/feature-level")
+            .await;
+        if level.is_ok_and(|it| it.level < NODE_RENDERING_LEVEL) {
+            return false;
         }
+        let nodes = nodes::all_stale(self.client).await.unwrap_or_default();
+        let is_running = |node: &&api::Node| {
+            matches!(
+                node.state,
+                api::NodeState::Active | api::NodeState::Unreachable
+            )
+        };
+        let mut running = nodes
+            .iter()
+            .filter(|it| it.fleet == self.fleet)
+            .filter(is_running);
+        running.all(|node| node.capabilities.iter().any(|it| it == "templates"))
     }
-    if !deferred.is_empty() {
-        notes.push(format!("each node fills in: {}", deferred.join(", ")));
-    }
-    Ok(())
-}
 
-/// What KrakenD wrote; references are still marked.
-pub async fn render(
-    client: &ApiClient,
-    fleet: &str,
-    mut template: Template,
-    values: &BTreeMap<String, String>,
-    notes: &mut Vec<String>,
-) -> anyhow::Result<String> {
-    settle(
-        &mut template,
-        |name| values.get(name).cloned().or_else(|| variable(name)),
-        notes,
-    )?;
-    let (text, by) = match krakend() {
-        Some(program) => match template.render(&program).await {
-            Ok(text) => (text, program.display().to_string()),
-            Err(RenderError::NotRun(why)) => bail!(why),
-            Err(RenderError::Refused(why)) => {
-                bail!("KrakenD cannot render {}:\n{why}", template.main)
-            }
-        },
-        None => {
-            let path = format!("/v1/fleets/{}/render", encode(fleet));
-            let ask = Ask {
-                within: NODES_WITHIN,
-                only_reads: true,
-                ..Ask::post(path, &serde_json::to_value(&template)?)
+    /// The template's own files, the includes of every branch, and all partials, which a computed name may select.
+    fn sources(
+        &self,
+        flexible: &Flexible,
+        files: &PublishedDirectory,
+    ) -> anyhow::Result<BTreeMap<String, String>> {
+        let mut sources = BTreeMap::new();
+        for (path, text) in flexible.sources() {
+            sources.insert(stored(path)?, text.clone());
+        }
+        let literal = flexible.literal_includes().into_iter();
+        let mut paths: Vec<String> = literal.map(|name| flexible.include_path(&name)).collect();
+        // `.` and `..` hold a whole repository.
+        let partials = flexible.layout().partials.as_deref();
+        if let Some(partials) = partials.filter(|it| !it.ends_with('.')) {
+            let dir = files.locate(partials)?;
+            let names = if dir.is_dir() {
+                listed(&dir, ".")?
+            } else {
+                Vec::new()
             };
-            let rendered: api::Rendered = serde_json::from_slice(&client.ask(ask).await?)?;
-            (rendered.text, rendered.by)
+            paths.extend(names.iter().map(|name| join(partials, name)));
         }
-    };
-    notes.push(format!(
-        "{} was rendered by {by}; findings name lines of the result",
-        template.main
-    ));
-    Ok(text)
+        for path in paths {
+            // Rendering reports those that it needs and cannot read.
+            if let Ok(text) = files.read_text(&path) {
+                sources.insert(stored(&path)?, text);
+            }
+        }
+        Ok(sources)
+    }
+
+    fn describe(&self, preview: &Preview, previewer: &Previewer<'_>) -> Vec<String> {
+        let mut notes = Vec::new();
+        let deferred = preview.deferred.join(", ");
+        let computed = previewer.computed().into_iter();
+        let known = computed.filter_map(|name| Some((name, previewer.known().get(name)?)));
+        if preview.required_on_nodes.is_some() {
+            notes.push(format!(
+                "each node renders {} with its own {deferred}; checks and diffs see a preview",
+                self.main
+            ));
+            notes.extend(known.map(|(name, value)| {
+                format!("the preview, and nodes without their own {name}, use {name}={value}")
+            }));
+        } else {
+            notes.extend(known.map(|(name, _)| {
+                format!("the template computes with {name}, so its value here holds for all nodes")
+            }));
+            notes.extend((!deferred.is_empty()).then(|| format!("each node fills in: {deferred}")));
+        }
+        let outside = preview
+            .includes
+            .keys()
+            .filter(|path| path.starts_with("../"));
+        notes.extend(outside.map(|path| {
+            format!(
+                "{path} is outside {}, and is published too",
+                self.dir.display()
+            )
+        }));
+        notes.push(format!(
+            "{} is a template; findings name lines of its result",
+            self.main
+        ));
+        notes
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn settled(text: &str, known: &[(&str, &str)]) -> anyhow::Result<BTreeMap<String, String>> {
-        let mut template = Template {
-            main: "m".into(),
-            files: [("m".into(), text.into())].into(),
-            ..Template::default()
-        };
-        let known = |name: &str| {
-            known
-                .iter()
-                .find(|it| it.0 == name)
-                .map(|it| it.1.to_owned())
-        };
-        settle(&mut template, known, &mut Vec::new())?;
-        Ok(template.environment)
-    }
-
-    #[test]
-    fn no_secret_of_the_publishing_machine_gets_into_a_version() {
-        let known = [("DB_PASSWORD", "hunter2"), ("STAGE", "prod")];
-        let environment =
-            settled(r#"{{ env "DB_PASSWORD" }} {{ if env "STAGE" }}"#, &known).expect("settled");
-        assert!(
-            environment["DB_PASSWORD"].ends_with("{secret:DB_PASSWORD}")
-                && environment["STAGE"] == "prod"
-        );
-        let refused = |text| settled(text, &known).expect_err(text).to_string();
-        assert!(
-            refused(r#"{{ env "DB_PASSWORD" | b64enc }}"#).contains("would end up in the version")
-        );
-        assert!(refused(r#"{{ if env "REGION" }}"#).contains("--var REGION=VALUE"));
-    }
+fn stored(path: &str) -> anyhow::Result<String> {
+    stored_name(path)
+        .with_context(|| format!("{path} cannot be part of a bundle: use a relative path"))
 }

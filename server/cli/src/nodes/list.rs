@@ -127,6 +127,14 @@ fn state(node: &api::Node) -> Cell {
     Cell::painted(words.join(", "), paint)
 }
 
+/// A real KrakenD is shown with its release, which differs from node to node during an upgrade.
+fn gateway(node: &api::Node) -> String {
+    match node.gateway {
+        api::GatewayKind::Krakend => format!("{} {}", word(node.gateway), node.gateway_version),
+        api::GatewayKind::Embedded => word(node.gateway),
+    }
+}
+
 pub fn table(list: &api::NodeList) -> String {
     /// Before the columns that a narrow terminal leaves out first.
     const LABELS_AT: usize = 7;
@@ -151,7 +159,7 @@ pub fn table(list: &api::NodeList) -> String {
             or_dash(node.desired_version).into(),
             one_decimal(node.requests_per_s).into(),
             one_decimal(node.latency_p99_ms).into(),
-            word(node.gateway).into(),
+            gateway(node).into(),
             node.gateway_address.as_str().into(),
             format!("krakend_{}", node.id).into(),
         ];

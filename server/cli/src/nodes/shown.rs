@@ -40,6 +40,14 @@ pub fn shown(node: &api::Node) -> String {
         lines.extend(text.map(|text| format!("{name:<12}{text}")));
     };
     add("Labels", labels::text(node));
+    let overrides = node.overrides.iter();
+    let overrides: Vec<_> = overrides
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    add(
+        "Overrides",
+        Some(overrides.join(", ")).filter(|it| !it.is_empty()),
+    );
     let ready = node
         .ready
         .map(|ready| if ready { "yes" } else { "no" }.to_owned());

@@ -149,7 +149,7 @@ async fn run_async(command: Command, options: &Client) -> anyhow::Result<()> {
     let output = options.output;
     let client = || ApiClient::new(options);
     match command {
-        Command::Online(command) => krakend_cli::run(command, options).await,
+        Command::Online(command) => krakend_cli::run(command, options, file_errors).await,
         Command::License(License::Issue(issue)) => issue.run(),
         Command::License(License::NewKey(new_key)) => new_key.run(),
         Command::License(License::Verify(verify)) if verify.is_offline() => verify.run(output),
@@ -168,6 +168,12 @@ async fn run_async(command: Command, options: &Client) -> anyhow::Result<()> {
         Command::Completion { shell } => manual::completion(shell),
         Command::Man { directory } => manual::pages(&directory),
     }
+}
+
+/// The fleet's gateway is not known here, so only errors that hold for every gateway count.
+fn file_errors(document: &[u8], read: &dyn Fn(&str) -> std::io::Result<Vec<u8>>) -> Vec<String> {
+    let report = krakend_gateway::check_files(document, krakend_gateway::Strictness::Lenient, read);
+    report.errors().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]

@@ -1,3 +1,4 @@
+mod admission;
 mod judge;
 mod unchanged;
 
@@ -34,6 +35,7 @@ use super::{
 };
 use crate::diff;
 
+use admission::AdmissionQuery;
 pub(super) use judge::judged;
 
 /// Largest body that is read; `max_document_bytes` is what is taken, and somewhat less.
@@ -173,10 +175,11 @@ pub async fn show(
     post,
     path = "/v1/fleets/{fleet}/check",
     operation_id = "post_fleets_fleet_check",
-    params(common::Fleet, findings::CheckQuery),
-    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+    params(common::Fleet, findings::CheckQuery, AdmissionQuery),
+    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
     responses(
         (status = 200, body = inline(findings::Answer), description = "It would be taken; warnings, if any"),
+        (status = 409),
         (status = 500),
         (status = 504),
     ),
@@ -187,18 +190,19 @@ pub async fn check(
     Operator(_): Operator,
     Path(fleet): Path<String>,
     Query(query): Query<findings::CheckQuery>,
+    Query(admission): Query<AdmissionQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
     within_limit(&api, &body)?;
-    let (report, _) = judged(&api, &fleet, &headers, &body).await?;
+    let (report, _) = admission.admit(&api, &fleet, &headers, &body).await?;
     Ok(findings::answer(&report, &query))
 }
 
 /// Publish the next version
 ///
-/// The body is a KrakenD configuration (version 3). Name the parent: `If-None-Match: *` for the first version, then
+/// The body is a KrakenD configuration (version 3 or 4). Name the parent: `If-None-Match: *` for the first version, then
 /// `If-Match: "<digest>"`. 409 with the newer version and its diff when the parent is stale, 428 without a
 /// precondition, 422 with line and column when the document is wrong. Where the newest version has this content
 /// already, the answer has that one and `unchanged: true`, and there is no other. In a fleet with a rollout policy
@@ -210,12 +214,13 @@ pub async fn check(
     params(
         common::Fleet,
         PublishQuery,
+        AdmissionQuery,
         HowQuery,
         common::IfMatch,
         common::IfNoneMatchAny,
         common::Write,
     ),
-    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 201, body = api::Published), (status = 428), (status = 500)),
     security(("bearer" = ["operator"])),
 )]
@@ -223,7 +228,7 @@ pub async fn publish(
     State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(fleet): Path<String>,
-    Query(query): Query<PublishQuery>,
+    (Query(query), Query(admission)): (Query<PublishQuery>, Query<AdmissionQuery>),
     Query(how): Query<HowQuery>,
     headers: HeaderMap,
     body: Bytes,
@@ -249,7 +254,7 @@ pub async fn publish(
         &special,
     ];
     let request = &request[..if special.is_empty() { 5 } else { 6 }];
-    let (report, digest) = match judged(&api, &fleet, &headers, &body).await {
+    let (report, digest) = match admission.admit(&api, &fleet, &headers, &body).await {
         Ok(judged) => judged,
         // The fleet may have become stricter since the first attempt of this request.
         Err(failure) => match Box::pin(write::first(&api, &caller, &headers, request)).await {

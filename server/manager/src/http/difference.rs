@@ -103,7 +103,7 @@ pub async fn between(
         ("secrets" = inline(Option<Secrets>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
         common::Timeout,
     ),
-    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
     security(("bearer" = ["operator"])),
 )]

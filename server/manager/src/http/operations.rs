@@ -183,7 +183,7 @@ pub async fn log(
     operation_id = "node_document",
     params(common::Node, common::Timeout),
     responses(
-        (status = 200, body = inline(common::Configuration), description = "A KrakenD configuration, version 3"),
+        (status = 200, body = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
         (status = 409),
     ),
     security(("bearer" = ["operator"])),

@@ -1,14 +1,15 @@
-//! Documents that may be published, judged by the KrakenD that would serve them: one of the fleet's nodes downloads the
-//! document like a version's, and its gateway's own check answers.
+//! Documents that may be published, judged by the KrakenDs that would serve them: for each major version, one of the fleet's nodes
+//! downloads the document like a version's, and its gateway's own check answers.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
+use krakend_document::Syntax;
 use krakend_domain::{Digest, FleetName, GatewayKind, NodeId};
 use krakend_gateway::Heard;
 use krakend_proto::node::{CheckDocument, question::Question as Asks};
@@ -132,12 +133,12 @@ fn read(question: &[u8]) -> Option<(FleetName, Bytes)> {
     Some((relayed.fleet.parse().ok()?, body.into()))
 }
 
-/// Asks one node, and another one where that takes long. The first answer counts.
+/// Asks one node of each major version. Any refusal counts, and acceptance needs all of them.
 async fn judge(port: &NodePort, fleet: &FleetName, body: Bytes) -> Result<Heard, Unheard> {
-    let mut nodes = able(port, fleet).into_iter().take(MAX_ASKED);
-    let Some(first) = nodes.next() else {
+    let groups = able(port, fleet);
+    if groups.is_empty() {
         return Err("no node with a KrakenD that could be asked is connected".into());
-    };
+    }
     let (sha256, size_bytes) = (sha2::Sha256::digest(&body), body.len() as u64);
     let Some(held) = port.sessions.candidates.hold(fleet, body) else {
         return Err("the nodes are busy with other documents".into());
@@ -147,9 +148,35 @@ async fn judge(port: &NodePort, fleet: &FleetName, body: Bytes) -> Result<Heard,
         body_sha256: sha256.to_vec().into(),
         size_bytes,
     };
+    let asking = groups
+        .into_values()
+        .map(|nodes| ask_any(port, nodes, &question));
+    combine(futures::future::join_all(asking).await)
+}
+
+fn combine(results: Vec<Result<Heard, Unheard>>) -> Result<Heard, Unheard> {
+    if let Some(refusal) = results.iter().flatten().find(|it| it.refusal.is_some()) {
+        return Ok(refusal.clone());
+    }
+    let names = results.into_iter().map(|result| Ok(result?.by));
+    Ok(Heard {
+        by: names
+            .collect::<Result<Vec<_>, Unheard>>()?
+            .join(" as well as "),
+        refusal: None,
+    })
+}
+
+/// Asks one node, and another one where that takes long. The first answer counts.
+async fn ask_any(
+    port: &NodePort,
+    nodes: Vec<NodeId>,
+    question: &CheckDocument,
+) -> Result<Heard, Unheard> {
+    let mut nodes = nodes.into_iter().take(MAX_ASKED);
     let until = Instant::now() + WITHIN;
     let mut asked = FuturesUnordered::new();
-    asked.push(ask(port, first, question.clone()));
+    asked.extend(nodes.next().map(|first| ask(port, first, question.clone())));
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let pause = match nodes.len() {
@@ -174,21 +201,27 @@ async fn judge(port: &NodePort, fleet: &FleetName, body: Bytes) -> Result<Heard,
     }
 }
 
-/// The fleet's nodes that can be asked, in an order of chance.
-fn able(port: &NodePort, fleet: &FleetName) -> Vec<NodeId> {
+/// The fleet's nodes that can be asked, by the syntax that their KrakenD reads, each group in random order.
+fn able(port: &NodePort, fleet: &FleetName) -> BTreeMap<Syntax, Vec<NodeId>> {
     let state = port.group.stale().state;
-    let nodes = state.nodes_of(fleet);
-    let nodes = nodes.filter(|node| node.gateway == GatewayKind::Krakend);
-    let mut nodes: Vec<_> = nodes.map(|node| node.id).collect();
-    nodes.retain(|id| {
-        let session = port.sessions.info(*id);
-        session.is_some_and(|session| session.checks_documents)
-    });
-    if !nodes.is_empty() {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for node in state.nodes_of(fleet) {
+        let checks = port
+            .sessions
+            .info(node.id)
+            .is_some_and(|it| it.checks_documents);
+        if node.gateway == GatewayKind::Krakend && checks {
+            groups
+                .entry(Syntax::of_release(&node.gateway_version))
+                .or_default()
+                .push(node.id);
+        }
+    }
+    for nodes in groups.values_mut() {
         let first = rand::random_range(0..nodes.len());
         nodes.rotate_left(first);
     }
-    nodes
+    groups
 }
 
 /// `None` from a node that could not run the check.

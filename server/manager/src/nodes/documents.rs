@@ -1,16 +1,17 @@
 //! Versions as nodes download them. A whole fleet asks for the same one at the same time, so it is unpacked and hashed once.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use krakend_domain::{Digest, StoredFile, VersionRecord};
+use krakend_domain::{Capability, Digest, StoredFile, VersionRecord};
 use sha2::Digest as _;
 use tokio::sync::OnceCell;
 
-use super::MAX_DOCUMENT_BYTES;
+use super::{MAX_DOCUMENT_BYTES, required_capabilities};
 
 const MAX_KEPT: usize = 8;
 const KEPT_FOR: Duration = Duration::from_secs(10);
@@ -20,6 +21,19 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 pub struct Unpacked {
     pub body: Bytes,
     pub sha256: Digest,
+    required: Arc<OnceCell<BTreeSet<Capability>>>,
+}
+
+impl Unpacked {
+    /// Worked out once, and only where some node lacks a capability.
+    pub async fn required_capabilities(&self) -> BTreeSet<Capability> {
+        let required = self.required.get_or_init(|| async {
+            let body = self.body.clone();
+            let required = tokio::task::spawn_blocking(move || required_capabilities(&body));
+            required.await.unwrap_or_else(|_| Capability::ALL.into())
+        });
+        required.await.clone()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,5 +101,6 @@ fn unpack(packed: &[u8]) -> Result<Unpacked, String> {
     Ok(Unpacked {
         sha256: Digest(sha2::Sha256::digest(&body).into()),
         body: body.into(),
+        required: Arc::default(),
     })
 }

@@ -12,6 +12,7 @@ mod lease;
 mod moves;
 mod operate;
 mod orders;
+mod profiles;
 mod questions;
 mod registration;
 mod rollouts;
@@ -47,6 +48,7 @@ use certified::Unfit;
 pub use ask::{answer_relayed, ask_node};
 pub use candidates::{answer as answer_candidate, heard};
 pub use orders::prepare;
+pub use profiles::required_capabilities;
 pub use sessions::{Sessions, Twins};
 
 const MAX_MESSAGE_BYTES: usize = 4 << 20;

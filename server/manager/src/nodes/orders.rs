@@ -45,19 +45,44 @@ impl Standing {
         (self.epoch, self.order.generation, source)
     }
 
-    /// What stands for the answer of a node that knows no bundles. It would serve one without its files, and with references for
-    /// secrets, so it is not told.
-    pub fn beyond(&self, port: &NodePort, node_id: NodeId) -> Option<wire::Acknowledgement> {
-        let source = self.source.as_ref().filter(|_| self.is_bundle)?;
-        let session = port.sessions.info(node_id);
-        (!session.is_some_and(|it| it.prepares)).then(|| wire::Acknowledgement {
+    /// The refusal that stands in for a node which cannot serve the version. That node is not given the order: it could serve a
+    /// bundle without its files, or hand long namespace names to a KrakenD that ignores them.
+    pub async fn beyond(&self, port: &NodePort, node_id: NodeId) -> Option<wire::Acknowledgement> {
+        let source = self.source.as_ref()?;
+        Some(wire::Acknowledgement {
             epoch: self.epoch,
             generation: self.order.generation,
             number: self.order.version,
             digest: source.digest.0.to_vec().into(),
             rendered_digest: Default::default(),
-            refusal: format!("the version is a bundle, and {TOO_OLD}"),
+            refusal: self.lack(port, node_id).await?,
         })
+    }
+
+    /// Why the node's program cannot serve the version, if it cannot.
+    async fn lack(&self, port: &NodePort, node_id: NodeId) -> Option<String> {
+        let session = port.sessions.info(node_id);
+        if self.is_bundle && !session.is_some_and(|it| it.prepares) {
+            return Some(format!("the version is a bundle, and {TOO_OLD}"));
+        }
+        let announced = session?.capabilities;
+        if announced.iter().all(Option::is_some) {
+            return None;
+        }
+        // A node's embedded gateway refuses by itself what it does not have.
+        let documents = &port.sessions.rollouts.documents;
+        let required = documents
+            .get(self.source.as_ref()?)
+            .await
+            .ok()?
+            .required_capabilities()
+            .await;
+        let mut required = required.into_iter().filter(|it| !it.is_embedded_only());
+        let lacking = required.find(|it| !announced.contains(&Some(*it)))?;
+        Some(format!(
+            "the version uses {}, and {TOO_OLD}",
+            lacking.description()
+        ))
     }
 
     pub async fn on_the_wire(&self, port: &NodePort) -> Result<wire::Desired, String> {
@@ -106,6 +131,9 @@ pub async fn prepare(
         ..NodeOrder::default()
     };
     let standing = (port.group).look(|state| Standing::new(state, &rollout.fleet, order));
+    if let Some(lack) = standing.lack(port, node_id).await {
+        return Ok(Some(lack));
+    }
     let order = Some(standing.on_the_wire(port).await?);
     let within = Duration::from_millis(rollout.rules.node_deadline_ms);
     let answer = ask_here(

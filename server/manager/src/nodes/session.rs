@@ -7,7 +7,9 @@ use std::{
 };
 
 use futures::Stream;
-use krakend_domain::{Command, Digest, Labels, NodeCertificate, NodeId, Topic};
+use krakend_domain::{
+    Capability, Command, Digest, Labels, NodeCertificate, NodeId, NodeProfile, Topic,
+};
 use krakend_proto::{
     digest_from, node as wire,
     node::{manager_message::Message as Out, node_message::Message as In},
@@ -28,6 +30,7 @@ use super::{
     lease::Leases,
     operate,
     orders::Standing,
+    profiles,
     questions::Questions,
     registration::{Admission, expect_registered, register},
     sessions::{Place, SessionGuard, SessionInfo},
@@ -113,10 +116,13 @@ async fn drive(
     );
     watch_for_twins(port, node_id, &hello, certified.peer);
     let cancel = CancellationToken::new();
+    let profile = profiles::of(&hello);
     let info = SessionInfo {
         ready: hello.ready,
         checks_documents: hello.checks_documents,
         prepares: hello.prepares,
+        capabilities: Capability::ALL
+            .map(|it| profile.capabilities.contains(it.name()).then_some(it)),
     };
     let (guard, questions) = port.sessions.begin(node_id, info, cancel.clone());
     guard.said(hello.sent_ms);
@@ -133,7 +139,12 @@ async fn drive(
     if let Some(applied) = hello.applied {
         acknowledge(port, node_id, applied).await?;
     }
-    let node = (node_id, certified.certificate, labels);
+    let node = SessionNode {
+        node_id,
+        certificate: certified.certificate,
+        labels,
+        profile,
+    };
     let leases = Leases::new(node_id, until_ms);
     let talk = talk(port, node, messages, out, (&guard, questions, leases));
     tokio::select! {
@@ -159,14 +170,28 @@ fn watch_for_twins(port: &NodePort, node: NodeId, hello: &wire::Hello, peer: Opt
     }
 }
 
+/// The node at the other end of a session.
+struct SessionNode {
+    node_id: NodeId,
+    certificate: NodeCertificate,
+    labels: Labels,
+    profile: NodeProfile,
+}
+
 /// Everything after the welcome: orders as they come to stand, answers to what the node says.
 async fn talk(
     port: &NodePort,
-    (node_id, mut certificate, labels): (NodeId, NodeCertificate, Labels),
+    node: SessionNode,
     mut messages: Streaming<wire::NodeMessage>,
     out: &Outgoing,
     (guard, mut questions, mut leases): (&SessionGuard<'_>, Questions, Leases),
 ) -> Result<(), Status> {
+    let SessionNode {
+        node_id,
+        mut certificate,
+        labels,
+        profile,
+    } = node;
     // With thousands of nodes not every entry may wake every session. What else an order depends on, its fleet above
     // all, is looked at with the next heartbeat.
     let mut fleets = port.watch.receiver(Topic::Fleets);
@@ -211,7 +236,7 @@ async fn talk(
         let order = port.group.look(|state| Standing::of(state, node_id));
         if let Some(order) = order.filter(|order| sent != Some(order.key())) {
             sent = Some(order.key());
-            if let Some(refusal) = order.beyond(port, node_id) {
+            if let Some(refusal) = order.beyond(port, node_id).await {
                 acknowledge(port, node_id, refusal).await?;
                 continue;
             }
@@ -233,6 +258,7 @@ async fn talk(
             _ = heartbeat.tick() => {
                 expect_registered(port, node_id)?;
                 labels::record(port, node_id, &labels).await;
+                profiles::record(port, node_id, &profile).await;
                 let beat = super::heartbeat(port);
                 say(out, Out::Heartbeat(beat)).await?;
                 if let Some(taken) = statistics.try_again(port).await? {

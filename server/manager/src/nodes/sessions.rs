@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use krakend_domain::Capability;
 use krakend_domain::NodeId;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -164,6 +165,8 @@ pub struct SessionInfo {
     pub checks_documents: bool,
     /// Whether it can be asked to prepare, to restart by an order, and to change its gateway.
     pub prepares: bool,
+    /// Those of [`Capability::ALL`] that it announced.
+    pub capabilities: [Option<Capability>; Capability::ALL.len()],
 }
 
 /// Ends its session's entry when dropped, unless a newer session has taken its place.

@@ -58,7 +58,7 @@ impl PartialSchema for Configuration {
             .schema_type(SchemaType::AnyValue)
             .enum_values(Some([3]));
         let configuration = ObjectBuilder::new()
-            .description(Some("A KrakenD configuration, version 3"))
+            .description(Some("A KrakenD configuration, version 3 or 4"))
             .property("version", version)
             .required("version");
         configuration.into()

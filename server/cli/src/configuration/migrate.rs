@@ -1,0 +1,100 @@
+//! `config migrate`: rewrites a file to syntax version 4. It needs no manager.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use krakend_document::{Format, MigrateError, Note, migrate};
+use krakend_log::{console, tell};
+use serde::Serialize;
+
+use crate::{Output, commands::read};
+
+#[derive(clap::Args)]
+pub struct Migrate {
+    /// The configuration (JSON, YAML or TOML), or a template or partial; `-` reads standard input and writes standard output
+    file: PathBuf,
+    /// Only say what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Keep Go plugins, which only the Enterprise edition of KrakenD 3 loads
+    #[arg(long)]
+    keep_plugins: bool,
+}
+
+#[derive(Serialize)]
+struct Summary {
+    file: String,
+    written: bool,
+    changes: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Migrate {
+    pub fn run(&self, output: Output) -> anyhow::Result<()> {
+        let file = self.file.display().to_string();
+        let bytes = read(&self.file)?;
+        // UTF-8 keeps its byte order mark; anything else is written as UTF-8, which is all that KrakenD reads.
+        let text = String::from_utf8(bytes.clone()).or_else(|_| krakend_settings::decode(&bytes));
+        let text = text.with_context(|| format!("reading {file}"))?;
+        let migration =
+            migrate(&text, Format::of_path(&self.file), self.keep_plugins).map_err(|error| {
+                let advice = match error {
+                    MigrateError::Translate(_) => {
+                        "\n--keep-plugins migrates it for KrakenD Enterprise"
+                    }
+                    _ => "",
+                };
+                anyhow::anyhow!("{file} was not changed: {error}{advice}")
+            })?;
+        let lines = |notes: &[Note]| notes.iter().map(ToString::to_string).collect();
+        let summary = Summary {
+            file,
+            written: !self.dry_run && migration.text != text,
+            changes: lines(&migration.translation.changes),
+            warnings: lines(&migration.translation.warnings),
+        };
+        if krakend_settings::is_standard(&self.file) && !self.dry_run {
+            console::write(migration.text.as_bytes())?;
+            tell!("{}", describe(&summary));
+            return Ok(());
+        }
+        if summary.written {
+            replace(&self.file, &migration.text)
+                .with_context(|| format!("writing {}", summary.file))?;
+        }
+        output.print(&summary, describe)
+    }
+}
+
+fn describe(summary: &Summary) -> String {
+    let file = &summary.file;
+    let outcome = match (summary.changes.is_empty(), summary.written) {
+        (true, _) => format!("{file} needs no change"),
+        (false, true) => format!("{file} is rewritten for syntax version 4"),
+        (false, false) => format!("{file} was not written, because this is a dry run"),
+    };
+    let warnings = summary.warnings.iter().map(|it| format!("warning: {it}"));
+    let lines = summary
+        .changes
+        .iter()
+        .cloned()
+        .chain(warnings)
+        .chain([outcome]);
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Replaces the file as a whole or not at all, behind a link too, and keeps its owner and permissions.
+fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+    use std::os::unix::fs::{MetadataExt, fchown};
+    let path = path.canonicalize()?;
+    let metadata = std::fs::metadata(&path)?;
+    let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
+    new.write_all(text.as_bytes())?;
+    // Only root may give a file away, and only then can the owner differ by accident.
+    let _ = fchown(new.as_file(), Some(metadata.uid()), Some(metadata.gid()));
+    new.as_file().set_permissions(metadata.permissions())?;
+    new.as_file().sync_all()?;
+    new.persist(&path)?;
+    Ok(())
+}

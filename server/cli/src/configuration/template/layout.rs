@@ -1,0 +1,138 @@
+//! Finds a template's settings, partials and templates: by the `FC_*` variables, by the record of an export, or by their usual names.
+
+use std::path::Path;
+
+use anyhow::Context;
+use krakend_bundle::files::{FileSource, PublishedDirectory, join};
+use krakend_bundle::{Flexible, FlexibleError, Layout};
+use krakend_document::Format;
+
+const SETTINGS: &str = "settings";
+const PARTIALS: &str = "partials";
+const TEMPLATES: &str = "templates";
+
+pub fn has_usual_directories(dir: &Path) -> bool {
+    let names = [SETTINGS, PARTIALS, TEMPLATES, Layout::FILE];
+    names.iter().any(|name| dir.join(name).exists())
+}
+
+/// The layout that `config export --dir` wrote into `dir`, if any.
+pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<Layout>> {
+    let path = dir.join(Layout::FILE);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let layout = serde_json::from_str(&super::super::source::text_of(&path)?);
+    layout.with_context(|| format!("reading {}", path.display()))
+}
+
+/// Loads the template whose main file `main` holds `text`.
+pub fn load(files: &PublishedDirectory, main: &str, text: &str) -> Result<Flexible, FlexibleError> {
+    let dir = files.0.as_path();
+    let given = Layout::from_environment(main);
+    // A record that cannot be read has been reported when the main file was chosen.
+    let recorded = recorded_layout(dir).ok().flatten();
+    let guesses_partials = recorded.is_none() && given.partials.is_none();
+    let fallback = recorded.unwrap_or_else(|| usual_layout(dir, main));
+    let pick = |given: Option<String>, fallback| given.map(|it| relative_to(dir, &it)).or(fallback);
+    let layout = Layout {
+        main: main.to_owned(),
+        settings: pick(given.settings, fallback.settings),
+        partials: pick(given.partials, fallback.partials),
+        templates: pick(given.templates, fallback.templates),
+        output: given
+            .output
+            .map_or(fallback.output, |it| output_name(&it, main)),
+    };
+    let flexible = Flexible::load(&layout, text, files)?;
+    // Without FC_PARTIALS, KrakenD includes from its working directory.
+    let names = flexible.literal_includes();
+    let found = |below: &str| {
+        names
+            .iter()
+            .filter(|it| files.read(&join(below, it)).is_ok())
+            .count()
+    };
+    match &layout.partials {
+        Some(guess) if guesses_partials && found("") > found(guess) => {
+            let partials = None;
+            Flexible::load(&Layout { partials, ..layout }, text, files)
+        }
+        _ => Ok(flexible),
+    }
+}
+
+/// Directories with the usual names, in the published directory or beside the main file.
+fn usual_layout(dir: &Path, main: &str) -> Layout {
+    let beside_main = join(main, "..");
+    let find = |name: &str| {
+        let mut paths = [name.to_owned(), join(&beside_main, name)].into_iter();
+        paths.find(|path| dir.join(path).is_dir())
+    };
+    Layout {
+        main: main.to_owned(),
+        settings: find(SETTINGS),
+        partials: find(PARTIALS),
+        templates: find(TEMPLATES),
+        output: None,
+    }
+}
+
+/// Only `FC_OUT`'s format matters to a version; its path differs from machine to machine.
+fn output_name(path: &str, main: &str) -> Option<String> {
+    let format = Format::of_path(path);
+    (format != Format::of_path(main)).then(|| format!("krakend.{format}").to_lowercase())
+}
+
+/// A directory that a variable names, relative to `dir`. It may be given relative to `dir`, relative to where the command runs, or
+/// as a container sees it, such as `/etc/krakend/settings`.
+fn relative_to(dir: &Path, path: &str) -> String {
+    let path = join("", path);
+    let mounted = format!("{path}/");
+    let inside = mounted.strip_prefix("/etc/krakend/").map(|it| join("", it));
+    let inside = inside.unwrap_or_else(|| path.clone());
+    if !inside.starts_with('/') && dir.join(&inside).is_dir() {
+        return inside;
+    }
+    if let (Ok(target), Ok(dir)) = (Path::new(&path).canonicalize(), dir.canonicalize()) {
+        let pairs = target.components().zip(dir.components());
+        let common = pairs.take_while(|(one, other)| one == other).count();
+        let up = "../".repeat(dir.components().count() - common);
+        let down: std::path::PathBuf = target.components().skip(common).collect();
+        return join(&up, &down.to_string_lossy());
+    }
+    let mut suffixes = inside.match_indices('/').map(|(at, _)| &inside[at + 1..]);
+    let suffix =
+        suffixes.find(|it| inside.starts_with('/') && !it.is_empty() && dir.join(it).is_dir());
+    suffix.unwrap_or(inside.trim_start_matches('/')).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_found_however_its_variable_names_it() {
+        let home = tempfile::tempdir().expect("a directory");
+        let dir = home.path().join("gateway");
+        for below in ["gateway/config/settings", "shared"] {
+            std::fs::create_dir_all(home.path().join(below)).expect("made");
+        }
+        let absolute = |below: &str| home.path().join(below).display().to_string();
+        for (given, expected) in [
+            ("./config/settings/".to_owned(), "config/settings"),
+            ("/etc/krakend/config/settings".to_owned(), "config/settings"),
+            (
+                "/opt/no-such-app/config/settings".to_owned(),
+                "config/settings",
+            ),
+            (absolute("gateway/config/settings"), "config/settings"),
+            (absolute("gateway"), "."),
+            (absolute("shared"), "../shared"),
+            ("../shared".to_owned(), "../shared"),
+            ("missing/settings".to_owned(), "missing/settings"),
+        ] {
+            assert_eq!(relative_to(&dir, &given), expected, "{given}");
+        }
+    }
+}

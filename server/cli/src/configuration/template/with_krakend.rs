@@ -1,0 +1,76 @@
+//! Has a real KrakenD render a template that calls functions which the built-in renderer lacks: this machine's, or else a node's.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use krakend_api as api;
+use krakend_bundle::files::stored_name;
+use krakend_bundle::krakend::{Template, find_krakend};
+use krakend_bundle::{Flexible, Preview, Previewer};
+
+use super::TemplateRequest;
+use crate::{client::Ask, commands::encode};
+
+/// Three nodes may be asked in turn.
+const NODES_TIMEOUT: Duration = Duration::from_secs(90);
+const RENDERS_ONCE: &str = "a real KrakenD could render it, but only once for all nodes";
+
+/// Returns the result, and which KrakenD rendered it.
+pub async fn render(
+    request: &TemplateRequest<'_>,
+    flexible: &Flexible,
+    previewer: &Previewer<'_>,
+    sources: &BTreeMap<String, String>,
+) -> anyhow::Result<(Preview, String)> {
+    ensure!(
+        previewer.knows_all_computed(),
+        "{RENDERS_ONCE}: give each variable that the template computes with as --var NAME=VALUE, and compute no names"
+    );
+    // KrakenD reports no gaps, so they are looked for from outside.
+    for name in flexible
+        .literal_includes()
+        .iter()
+        .filter(|_| !request.allows_gaps)
+    {
+        let path = flexible.include_path(name);
+        ensure!(
+            sources.contains_key(&path),
+            "KrakenD would include nothing for {name:?}, because the directory has no {path}: set FC_PARTIALS"
+        );
+    }
+    let layout = flexible.layout();
+    let stored = |dir: &Option<String>| dir.as_deref().and_then(stored_name);
+    let template = Template {
+        main: layout.main.clone(),
+        settings: stored(&layout.settings),
+        partials: stored(&layout.partials),
+        templates: stored(&layout.templates),
+        files: sources.clone(),
+        environment: previewer.environment(),
+    };
+    let api::Rendered { text, by } = match find_krakend(None) {
+        Some(program) => api::Rendered {
+            text: template.render(&program)?,
+            by: program.display().to_string(),
+        },
+        None => {
+            let path = format!("/v1/fleets/{}/render", encode(request.fleet));
+            let ask = Ask {
+                within: NODES_TIMEOUT,
+                only_reads: true,
+                ..Ask::post(path, &serde_json::to_value(&template)?)
+            };
+            serde_json::from_slice(&request.client.ask(ask).await?)?
+        }
+    };
+    ensure!(
+        request.allows_gaps || !text.contains("<no value>"),
+        "{by} printed <no value>: a setting is misspelt, or FC_SETTINGS is wrong"
+    );
+    let mut preview = previewer.finish(&text)?.with_context(|| {
+        format!("{RENDERS_ONCE}, so variables may stand only in values, not in keys or unquoted in lists")
+    })?;
+    preview.gaps = flexible.missing_settings();
+    Ok((preview, by))
+}

@@ -1,0 +1,175 @@
+//! What a new document must meet beyond being valid: the fleet's nodes can serve it, and it silently drops no protection.
+
+use std::collections::BTreeSet;
+
+use axum::{
+    body::Bytes,
+    http::{HeaderMap, StatusCode},
+};
+use krakend_bundle::preview_digest;
+use krakend_domain::{
+    Capability, ClusterState, Digest, FleetName, GatewayKind, NodeRecord, NodeState, PROFILE_LEVEL,
+};
+use krakend_gateway::{Finding, Report, Severity, unprotected};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::judged;
+use crate::http::{
+    Api, bundles, deadline::deadline, document::raw, findings, problem::Failure,
+    read::linearizable, threads::blocking,
+};
+use crate::nodes::required_capabilities;
+
+/// A refusal names at most this many nodes.
+const MAX_NAMED: usize = 10;
+
+/// Query of a check and of a publication.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct AdmissionQuery {
+    /// Accept a protection that has no effect, such as a misspelt token check, although the fleet does not serve it yet
+    #[serde(default)]
+    #[param(default = false)]
+    allow_warnings: bool,
+}
+
+impl AdmissionQuery {
+    /// Judges a document that is to be published; returns its warnings and its digest.
+    pub async fn admit(
+        &self,
+        api: &Api,
+        fleet: &FleetName,
+        headers: &HeaderMap,
+        body: &Bytes,
+    ) -> Result<(Report, Digest), Failure> {
+        // First, because a node that is too old would reject the document in misleading words.
+        Box::pin(require_capabilities(api, fleet, headers, body)).await?;
+        let (report, digest) = judged(api, fleet, headers, body).await?;
+        require_unedited_preview(body).await?;
+        if !self.allow_warnings && report.warnings().any(|it| it.drops_protection) {
+            let state = Box::pin(linearizable(api, deadline(headers)?)).await?.state;
+            let (fleet, body) = (fleet.clone(), body.clone());
+            let added = blocking(move || &unprotected(&body) - &served_unprotected(&state, &fleet));
+            require_protection(report.clone(), &added.await?)?;
+        }
+        Ok((report, digest))
+    }
+}
+
+fn running<'s>(
+    state: &'s ClusterState,
+    fleet: &'s FleetName,
+) -> impl Iterator<Item = &'s NodeRecord> {
+    let nodes = state.nodes_of(fleet);
+    nodes.filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable))
+}
+
+async fn require_capabilities(
+    api: &Api,
+    fleet: &FleetName,
+    headers: &HeaderMap,
+    body: &Bytes,
+) -> Result<(), Failure> {
+    let lacks =
+        |required: &BTreeSet<Capability>| api.group.look(|state| lack(state, fleet, required));
+    // An upgraded fleet has them all, and then the document need not be parsed.
+    if lacks(&Capability::ALL.into()).is_none() {
+        return Ok(());
+    }
+    let body = body.clone();
+    let required = blocking(move || required_capabilities(&body)).await?;
+    if lacks(&required).is_none() {
+        return Ok(());
+    }
+    // This manager may be behind.
+    let state = linearizable(api, deadline(headers)?).await?.state;
+    lack(&state, fleet, &required).map_or(Ok(()), Err)
+}
+
+/// Why the fleet cannot serve a document that needs these capabilities, if it cannot.
+fn lack(
+    state: &ClusterState,
+    fleet: &FleetName,
+    required: &BTreeSet<Capability>,
+) -> Option<Failure> {
+    required.iter().find_map(|&capability| {
+        let (feature, level) = (capability.description(), state.meta().feature_level);
+        if level < PROFILE_LEVEL && !capability.is_embedded_only() {
+            let detail = format!(
+                "the version uses {feature}, which needs feature level {PROFILE_LEVEL}; the group is at {level}: upgrade all managers, then run `feature-level raise`"
+            );
+            return Some(Failure::new(StatusCode::CONFLICT, "feature-level", detail));
+        }
+        let needs = |node: &&NodeRecord| !capability.is_embedded_only() || node.gateway == GatewayKind::Embedded;
+        let lacking = running(state, fleet).filter(needs).filter(|it| !state.has_capability(it, capability));
+        let mut names: Vec<&str> = lacking.map(|node| node.name.as_str()).collect();
+        names.sort_unstable();
+        let more = match names.len().saturating_sub(MAX_NAMED) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        names.truncate(MAX_NAMED);
+        (!names.is_empty()).then(|| {
+            let names = names.join(", ");
+            let detail = format!("the version uses {feature}, which krakend-node on {names}{more} does not have: upgrade it there");
+            Failure::new(StatusCode::CONFLICT, "not-supported", detail)
+        })
+    })
+}
+
+/// Nodes render the sources of such a version, so an edit of its preview would have no effect.
+async fn require_unedited_preview(body: &Bytes) -> Result<(), Failure> {
+    let Some(rendering) = bundles::manifest(body)?.and_then(|it| it.render) else {
+        return Ok(());
+    };
+    let body = body.clone();
+    let digest =
+        blocking(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
+    if digest.await? == rendering.preview_sha256 {
+        return Ok(());
+    }
+    Err(Failure::new(
+        StatusCode::UNPROCESSABLE_ENTITY,
+        "invalid-configuration",
+        "this document is only the preview of a template that each node renders, so an edit here would have no effect: edit the template (`config export --dir DIR`), and publish that",
+    ))
+}
+
+/// The ineffective protections of the versions that the fleet's nodes serve, or of its newest version while none serves any.
+fn served_unprotected(state: &ClusterState, fleet: &FleetName) -> BTreeSet<String> {
+    let applied = running(state, fleet).filter_map(|node| Some(node.applied.as_ref()?.number));
+    let mut numbers: BTreeSet<u64> = applied.collect();
+    if numbers.is_empty() {
+        numbers.extend(state.newest_version(fleet).map(|it| it.number));
+    }
+    let documents = numbers
+        .into_iter()
+        .filter_map(|number| raw(state.version(fleet, number)?).ok());
+    documents
+        .flat_map(|document| unprotected(&document))
+        .collect()
+}
+
+/// Refuses the document if it has ineffective protections that the fleet does not serve yet.
+fn require_protection(mut report: Report, added: &BTreeSet<String>) -> Result<(), Failure> {
+    const ADVICE: &str = "to publish it all the same, pass --allow-warnings (allow_warnings=true)";
+    let Some(first) = added.first() else {
+        return Ok(());
+    };
+    let escalate = |finding: &mut Finding| {
+        finding.severity = Severity::Error;
+        finding.message = format!("{} ({ADVICE})", finding.message);
+    };
+    report
+        .findings
+        .retain(|it| it.drops_protection && added.contains(&it.subject));
+    report.findings.iter_mut().for_each(escalate);
+    report.summary.clear();
+    let mut failure = findings::refused(&report);
+    // A report lists only so many findings.
+    if report.findings.is_empty() {
+        failure.0.detail = format!("a protection has no effect: {first} ({ADVICE})");
+    }
+    Err(failure)
+}

@@ -1,0 +1,96 @@
+//! Records what a node announces about itself, and finds the capabilities that a document needs.
+
+use std::collections::BTreeSet;
+
+use krakend_bundle::KEY;
+use krakend_document::{Syntax, for_each_namespace};
+use krakend_domain::{Capability, Command, NodeId, NodeProfile, PROFILE_LEVEL};
+use krakend_proto::node::Hello;
+use serde_json::Value;
+
+use super::{NodePort, session::short};
+use crate::propose::propose;
+
+/// Of capabilities, and of overrides.
+const MAX_ENTRIES: usize = 64;
+const MAX_NAME_CHARS: usize = 100;
+const MAX_VALUE_CHARS: usize = 255;
+
+pub fn of(hello: &Hello) -> NodeProfile {
+    let capabilities = hello.capabilities.iter().take(MAX_ENTRIES);
+    let overrides = hello.overrides.iter();
+    let overrides =
+        overrides.map(|(name, value)| (short(name, MAX_NAME_CHARS), short(value, MAX_VALUE_CHARS)));
+    // Sorted before they are cut, so that the same node always gives the same profile.
+    let overrides: BTreeSet<_> = overrides.collect();
+    NodeProfile {
+        capabilities: capabilities.map(|it| short(it, MAX_NAME_CHARS)).collect(),
+        overrides: overrides.into_iter().take(MAX_ENTRIES).collect(),
+    }
+}
+
+/// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
+pub async fn record(port: &NodePort, node_id: NodeId, profile: &NodeProfile) {
+    let is_due = port.group.look(|state| {
+        let stored = state.node_profile(node_id);
+        state.meta().feature_level >= PROFILE_LEVEL
+            && stored.map_or(*profile != NodeProfile::default(), |it| it != profile)
+    });
+    if !is_due {
+        return;
+    }
+    let profile = profile.clone();
+    if let Err(error) = propose(&port.group, Command::SetNodeProfile { node_id, profile }).await {
+        tracing::debug!("a node's profile was not written: {error}");
+    }
+}
+
+/// The capabilities that a node needs to serve this document. Parses it, which takes long for a large one.
+pub fn required_capabilities(document: &[u8]) -> BTreeSet<Capability> {
+    let document: Value = serde_json::from_slice(document).unwrap_or_default();
+    let mut required = BTreeSet::new();
+    if Syntax::of_document(&document) == Some(Syntax::V4) {
+        required.insert(Capability::Syntax4);
+    }
+    if document[KEY]["render"].is_object() {
+        required.insert(Capability::Templates);
+    }
+    for_each_namespace(&document, &mut |name, options| match name {
+        "backend/graphql" => drop(required.insert(Capability::GraphQl)),
+        "modifier/martian" if has_key(options, "header.Id") => {
+            required.insert(Capability::MartianHeaderId);
+        }
+        _ => {}
+    });
+    required
+}
+
+fn has_key(value: &Value, key: &str) -> bool {
+    match value {
+        Value::Object(members) => members.iter().any(|it| it.0 == key || has_key(it.1, key)),
+        Value::Array(items) => items.iter().any(|item| has_key(item, key)),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_new_feature_is_found_and_an_ordinary_document_needs_none() {
+        let extra = json!({
+            "github.com/devopsfaith/krakend/transport/http/client/graphql": {},
+            "modifier/martian": {"fifo.Group": {"modifiers": [{"header.Id": {}}]}},
+        });
+        let all = json!({"version": "4", KEY: {"render": {}}, "endpoints": [{"backend": [{"extra_config": extra}]}]});
+        assert_eq!(
+            required_capabilities(all.to_string().as_bytes()),
+            Capability::ALL.into()
+        );
+        let ordinary = json!({"version": 3, "name": "header.Id", KEY: {"sources": {}}});
+        assert!(required_capabilities(ordinary.to_string().as_bytes()).is_empty());
+    }
+}
