@@ -240,7 +240,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
         return Ok(());
     };
     let (dir, tools) = (home.path().join("gateway"), home.path().join("tools"));
-    let main = r#"{"version": 3, "port": {{ env "PORT_OF_SHOP" | default 8080 }}, "host": {{ marshal .service.hosts }}, {{ include "timeout.txt" }},
+    let main = r#"{"version": 3, "name": "{{ semverCompare "^1" "1.2.0" }}", "port": {{ env "PORT_OF_SHOP" | default 8080 }}, "host": {{ marshal .service.hosts }}, {{ include "timeout.txt" }},
         "endpoints": [{{ if eq (env "STAGE") "prod" }}{{ template "endpoint.tmpl" .service }}{{ end }}]}"#;
     let endpoint = r#"{"endpoint": "/users/{id}", "backend": [{"url_pattern": "{{ .path }}/{{ env "REGION" }}"}]}"#;
     let settings = |path: &str| json!({"hosts": [staged.backend.url()], "path": path}).to_string();
@@ -264,7 +264,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
         &[crate::staged::clients::Habit::KeepAlive("/users/{id}", 20)],
     );
 
-    // Without a KrakenD of its own, the pipeline has a node render it.
+    // For a function that only KrakenD has, a pipeline without one has a node render the template.
     let said = pipeline(&staged, ("check", &dir), &[], 0).await?;
     ensure!(
         said.contains("~ endpoint GET /users/{id}") && said.contains("+ source krakend.tmpl"),

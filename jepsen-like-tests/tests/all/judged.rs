@@ -14,7 +14,8 @@ use crate::operator::cli;
 use crate::pool::Pool;
 
 async fn check(group: &Group, at: usize, document: impl Into<Vec<u8>>) -> Result<Answer> {
-    let ask = Ask::get("/v1/fleets/default/check").with_body("POST", document.into().into());
+    let ask = Ask::get("/v1/fleets/default/check?allow_warnings=true")
+        .with_body("POST", document.into().into());
     group.ask(at, ask).await
 }
 

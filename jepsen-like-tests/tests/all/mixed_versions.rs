@@ -1,4 +1,4 @@
-//! Managers of this version beside those of an earlier one: programs from `KRAKEND_PREVIOUS_BIN`, else the same program, told not
+//! Managers of this version beside those of earlier ones: programs from `KRAKEND_PREVIOUS_BIN`, else the same program, told not
 //! to know its newest feature level. `server/raft/tests/all/formats.rs` holds what a group that is held at a level may write.
 
 mod nodes;
@@ -26,14 +26,21 @@ fn runs(home: &Path, program: &Path) -> Result<PathBuf> {
     Ok(link)
 }
 
-/// The program of an earlier version; `None` where there is none to be had.
-fn earlier(dir: &Path, own: &Path) -> Result<Option<PathBuf>> {
-    if let Some(programs) = std::env::var_os("KRAKEND_PREVIOUS_BIN") {
-        return Ok(Some(Path::new(&programs).join("krakend-cluster-manager")));
-    }
-    // Programs that are built for use know no such order.
-    if !cfg!(debug_assertions) {
-        return Ok(None);
+/// The directories with the programs of earlier releases, oldest first.
+fn releases() -> Vec<PathBuf> {
+    let dirs = std::env::var_os("KRAKEND_PREVIOUS_BIN");
+    dirs.iter().flat_map(std::env::split_paths).collect()
+}
+
+/// The managers of earlier versions; none where there are none to be had.
+fn earlier(dir: &Path, own: &Path) -> Result<Vec<PathBuf>> {
+    let released = releases()
+        .into_iter()
+        .map(|it| it.join("krakend-cluster-manager"));
+    let released: Vec<_> = released.collect();
+    // Programs that are built for use cannot be told to forget a level.
+    if !released.is_empty() || !cfg!(debug_assertions) {
+        return Ok(released);
     }
     let program = dir.join("earlier-manager");
     let text = format!(
@@ -42,7 +49,7 @@ fn earlier(dir: &Path, own: &Path) -> Result<Option<PathBuf>> {
     );
     std::fs::write(&program, text)?;
     std::fs::set_permissions(&program, Permissions::from_mode(0o755))?;
-    Ok(Some(program))
+    Ok(vec![program])
 }
 
 async fn exchange(group: &mut Group, at: usize, program: &Path) -> Result<()> {
@@ -98,12 +105,20 @@ async fn raised_through_a_follower(group: &Group, newest: &Value) -> Result<()> 
 async fn a_group_goes_forth_and_back_while_its_level_is_held() -> Result<()> {
     let own = jepsen_like_tests::options::sibling_bin_dir()?.join("krakend-cluster-manager");
     let dir = tempfile::tempdir()?;
-    let Some(earlier) = earlier(dir.path(), &own)? else {
+    let programs = earlier(dir.path(), &own)?;
+    if programs.is_empty() {
         common::say_skipped(
             "managers of two versions: KRAKEND_PREVIOUS_BIN names no earlier programs",
         );
-        return Ok(());
-    };
+    }
+    for earlier in programs {
+        println!("beside {}", earlier.display());
+        goes_forth_and_back(earlier, own.clone()).await?;
+    }
+    Ok(())
+}
+
+async fn goes_forth_and_back(earlier: PathBuf, own: PathBuf) -> Result<()> {
     let mut group = Group::start_with(3, |home, _| runs(home, &earlier)).await?;
     group.publish(0).await?;
     works(&group, "all of the earlier version").await?;

@@ -1,4 +1,4 @@
-//! What managers of the first release have stored, under managers of this version.
+//! What managers of earlier releases have stored, under managers of this version.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -163,14 +163,22 @@ async fn has_every_kind(stage: &Stage, programs: &Path) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_first_release_stored_and_logged_gives_managers_of_both_versions_one_state()
--> Result<()> {
-    let Some(released) = std::env::var_os("KRAKEND_PREVIOUS_BIN").map(PathBuf::from) else {
+async fn what_a_release_stored_and_logged_gives_managers_of_both_versions_one_state() -> Result<()>
+{
+    let releases = super::releases();
+    if releases.is_empty() {
         common::say_skipped(
             "what an earlier version stored: KRAKEND_PREVIOUS_BIN names no earlier programs",
         );
-        return Ok(());
-    };
+    }
+    for released in releases {
+        println!("beside {}", released.display());
+        have_one_state(released).await?;
+    }
+    Ok(())
+}
+
+async fn have_one_state(released: PathBuf) -> Result<()> {
     let own = sibling_bin_dir()?;
     let dir = tempfile::tempdir()?;
     let links = dir.path().join("programs");
@@ -188,8 +196,8 @@ async fn what_the_first_release_stored_and_logged_gives_managers_of_both_version
     live(&mut stage).await?;
     has_every_kind(&stage, &own).await?;
     for (at, programs, from_log, what) in [
-        (0, &own, false, "one opened what the first release stored"),
-        (1, &own, true, "one read the log of the first release"),
+        (0, &own, false, "one opened what the release stored"),
+        (1, &own, true, "one read the log of the release"),
         (0, &released, false, "one went back"),
         (0, &released, true, "one read the log of both"),
         (2, &own, false, "one stayed behind"),

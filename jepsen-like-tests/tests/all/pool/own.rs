@@ -23,6 +23,14 @@ impl Pool {
         Ok(pool)
     }
 
+    /// Stops a node, and starts it with these variables in its environment.
+    pub async fn restart_with(&mut self, at: usize, environment: &[(&str, &str)]) -> Result<()> {
+        self.terminate(at).await?;
+        let program =
+            super::wrapped::with_environment(environment, &self.nodes[at].dir, &self.program)?;
+        self.restart_as(at, program).await
+    }
+
     /// Starts a node anew as another program, which knows no labels.
     pub async fn restart_as(&mut self, at: usize, program: PathBuf) -> Result<()> {
         let file = self.nodes[at].dir.join("service.yml");

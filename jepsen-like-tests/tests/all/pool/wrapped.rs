@@ -17,6 +17,23 @@ pub fn with_clock(library: &str, home: &Path, program: &Path) -> Result<PathBuf>
     script(home.join("run"), &text)
 }
 
+/// With these variables, whose values hold no single quote.
+pub fn with_environment(
+    environment: &[(&str, &str)],
+    home: &Path,
+    program: &Path,
+) -> Result<PathBuf> {
+    let exports = environment
+        .iter()
+        .map(|(name, value)| format!("export {name}='{value}'\n"));
+    let text = format!(
+        "{}exec {} \"$@\"\n",
+        exports.collect::<String>(),
+        program.display()
+    );
+    script(home.join("with-environment"), &text)
+}
+
 /// On a machine that calls itself so: the program sees a copy of `/etc`, in which only that is different.
 pub fn on_machine(name: &str, home: &Path, program: &Path) -> Result<PathBuf> {
     let etc = home.join("etc");

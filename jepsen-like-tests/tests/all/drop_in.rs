@@ -1,0 +1,329 @@
+//! The node program in the place of `krakend`: its command line, variables, file formats and templates.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::backend::Backend;
+use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
+use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::process::Process;
+use jepsen_like_tests::wait::{Seen, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use crate::common;
+use crate::group::LIMIT;
+
+type Environment<'e> = &'e [(&'e str, &'e str)];
+
+/// A project's directory, with a link named `krakend` in it.
+struct Project {
+    dir: tempfile::TempDir,
+    port: u16,
+}
+
+impl Project {
+    fn new() -> Result<Self> {
+        let project = Self {
+            dir: tempfile::tempdir()?,
+            port: free(1)?[0],
+        };
+        std::os::unix::fs::symlink(
+            sibling_bin_dir()?.join("krakend-node"),
+            project.path("krakend"),
+        )?;
+        Ok(project)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: impl ToString) -> Result<()> {
+        let path = self.path(name);
+        std::fs::create_dir_all(path.parent().context("a directory")?)?;
+        Ok(std::fs::write(path, text.to_string())?)
+    }
+
+    /// A document whose only endpoint, `/a`, has this `extra_config` and calls the gateway's own health page.
+    fn document(&self, extra: &Value) -> Value {
+        let backend = json!({"host": [format!("http://{}", loopback(self.port))], "url_pattern": "/__health"});
+        json!({"version": 3, "port": self.port, "listen_ip": "127.0.0.1",
+            "endpoints": [{"endpoint": "/a", "extra_config": extra, "backend": [backend]}]})
+    }
+
+    /// Runs `krakend` to its end, expects this exit code, and returns its standard error.
+    fn krakend(&self, line: &str, environment: Environment<'_>, code: i32) -> Result<String> {
+        let mut command = Command::new(self.path("krakend"));
+        command
+            .args(line.split(' '))
+            .current_dir(&self.dir)
+            .env_clear();
+        let output = command.envs(environment.iter().copied()).output()?;
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        ensure!(
+            output.status.code() == Some(code),
+            "`{line}`: {}: {text}",
+            output.status
+        );
+        Ok(text)
+    }
+
+    async fn start(&self, line: &str, environment: Environment<'_>) -> Result<Process> {
+        let script = format!(
+            "cd '{}' && exec ./krakend {line}",
+            self.dir.path().display()
+        );
+        let _ = std::fs::remove_file(self.path("log"));
+        let process = Process::start_with(
+            "krakend",
+            "/bin/sh".as_ref(),
+            &["-c", &script],
+            environment,
+            &self.path("log"),
+        )?;
+        until("the gateway is healthy", LIMIT, || async {
+            let response = Ask::get("/__health").send(loopback(self.port), LIMIT).await;
+            Ok(match response {
+                Ok(response) if response.status == 200 => Seen::Yes(()),
+                _ => Seen::No(self.log()),
+            })
+        })
+        .await?;
+        Ok(process)
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.path("log")).unwrap_or_default()
+    }
+
+    async fn status(&self, request: Ask) -> Result<u16> {
+        Ok(request
+            .send(loopback(self.port), LIMIT)
+            .await?
+            .status
+            .as_u16())
+    }
+}
+
+/// The flags that choose each gateway.
+fn gateways() -> Vec<String> {
+    let real = find_krakend().map(|it| format!("--gateway krakend --krakend-bin {}", it.display()));
+    if real.is_none() {
+        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
+    }
+    ["--gateway embedded".to_owned()]
+        .into_iter()
+        .chain(real)
+        .collect()
+}
+
+async fn stop(mut process: Process) -> Result<()> {
+    process.terminate()?;
+    let status = process.wait(LIMIT).await?;
+    ensure!(status.success(), "{status}");
+    Ok(())
+}
+
+#[test]
+fn the_link_takes_krakends_commands_and_exits_with_its_codes() -> Result<()> {
+    let project = Project::new()?;
+    project.write("good.json", project.document(&json!({})))?;
+    project.write("good.yml", "version: 4\r\nendpoints: []\r\n")?;
+    project.write("good.toml", "\u{feff}version = 3\n")?;
+    project.write("misspelt.json", json!({"version": 3, "timeot": "1s"}))?;
+    project.write("schema.json", json!({"required": ["name"]}))?;
+    let route = |path: &str| json!({"endpoint": path, "backend": [{"host": ["http://b"], "url_pattern": "/"}]});
+    project.write(
+        "conflict.json",
+        json!({"version": 3, "endpoints": [route("/{a}/x"), route("/{b}/y")]}),
+    )?;
+    for (line, code, expected) in [
+        ("check -tdc good.json", 0, "- GET /a"),
+        ("validate -ddd -l -c good.yml", 0, "Version: 4"),
+        (
+            "check --lint-no-network --config=good.toml",
+            0,
+            "Syntax OK!",
+        ),
+        ("check -c misspelt.json", 0, "did you mean \"timeout\""),
+        ("check -n -c misspelt.json", 1, "ERROR linting"),
+        (
+            "check -s schema.json -c good.json",
+            1,
+            "\"name\" is a required",
+        ),
+        ("check -c conflict.json", 0, "Syntax OK!"),
+        ("check -t -c conflict.json", 1, "ERROR testing"),
+        ("check -c absent.json", 1, "ERROR parsing"),
+        ("check", 1, "Please, provide the path"),
+        ("run", 0, "Please, provide the path"),
+        ("run -c absent.json", 255, "ERROR parsing"),
+        ("run --no-such-flag", 255, "--no-such-flag"),
+        ("status", 255, "status"),
+        (
+            "audit -s CRITICAL -c good.json",
+            1,
+            "`audit` is not supported",
+        ),
+        ("version", 0, "KrakenD Version: "),
+    ] {
+        let output = project.krakend(line, &[], code)?;
+        ensure!(output.contains(expected), "`{line}`: {output}");
+    }
+    let output = project.krakend("run -c good.json", &[("KRAKEND_TIMEOUT", "5")], 255)?;
+    ensure!(output.contains("KRAKEND_TIMEOUT"), "{output}");
+    Ok(())
+}
+
+#[test]
+fn check_compiles_named_scripts_and_only_warns_of_missing_files() -> Result<()> {
+    let project = Project::new()?;
+    let lua = json!({"modifier/lua-proxy": {"sources": ["tag.lua"], "pre": "tag()"}});
+    project.write("krakend.json", project.document(&lua))?;
+    let output = project.krakend("check -l -c krakend.json", &[], 0)?;
+    ensure!(
+        output.contains("warning") && output.contains("tag.lua"),
+        "{output}"
+    );
+    project.krakend("check --strict -c krakend.json", &[], 1)?;
+    project.write("tag.lua", "function tag( end")?;
+    project.krakend("check -c krakend.json", &[], 1)?;
+    project.write("tag.lua", "function tag() end")?;
+    project
+        .krakend("check --strict -c krakend.json", &[], 0)
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn templates_overrides_and_the_debug_flag_work_with_both_gateways() -> Result<()> {
+    let project = Project::new()?;
+    let backend = Backend::start(free(1)?[0]).await?;
+    let main = r#"{"version": 4, "port": 1, "listen_ip": "127.0.0.1", "timeout": "100ms", "host": {{ marshal .shop.hosts }},
+        "endpoints": [{{ template "endpoint.tmpl" "/slow" }}{{ include "absent.json" }}]}"#;
+    let endpoint = r#"{"endpoint": "{{ . }}", "input_headers": ["X-Key"], "backend": [{"url_pattern": "{{ . }}"}], "extra_config":
+        {"modifier/lua-endpoint": {"pre": "if ctx.load():headers('X-Key') ~= '{{ env "PARTNER_KEY" }}' then custom_error('no', 401) end"}}}"#;
+    project.write("krakend.tmpl", main)?;
+    project.write("templates/endpoint.tmpl", endpoint)?;
+    project.write("config/shop.json", json!({"hosts": [backend.url()]}))?;
+    let port = project.port.to_string();
+    let environment = [
+        ("FC_ENABLE", "1"),
+        ("FC_SETTINGS", "config"),
+        ("FC_TEMPLATES", "templates"),
+        ("FC_OUT", "out.json"),
+        ("PARTNER_KEY", "plum-7741"),
+        ("KRAKEND_PORT", &port),
+        ("KRAKEND_TIMEOUT", "30s"),
+        ("KRAKEND_VERSION", "2.13.8"),
+    ];
+    for gateway in gateways() {
+        let process = project
+            .start(&format!("run {gateway} -dc krakend.tmpl"), &environment)
+            .await?;
+        ensure!(
+            project
+                .status(Ask::get("/slow").header("x-key", "plum-7741"))
+                .await?
+                == 200,
+            "{gateway}"
+        );
+        ensure!(project.status(Ask::get("/slow")).await? == 401, "{gateway}");
+        ensure!(
+            project.status(Ask::get("/__debug/x")).await? == 200,
+            "{gateway}"
+        );
+        let log = project.log();
+        ensure!(
+            log.contains("krakend.tmpl:2: include \"absent.json\"")
+                && log.contains("KRAKEND_TIMEOUT=30s"),
+            "{log}"
+        );
+        ensure!(std::fs::read_to_string(project.path("out.json"))?.contains("plum-7741"));
+        std::fs::remove_file(project.path("out.json"))?;
+        stop(process).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn auto_does_not_mistake_the_link_for_a_real_krakend() -> Result<()> {
+    let project = Project::new()?;
+    project.write("krakend.json", project.document(&json!({})))?;
+    let path = project.dir.path().display().to_string();
+    let process = project
+        .start("run --gateway auto -c krakend.json", &[("PATH", &path)])
+        .await?;
+    ensure!(
+        project.log().contains("the embedded gateway listens"),
+        "{}",
+        project.log()
+    );
+    stop(process).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reload_refuses_what_a_publication_refuses_and_a_start_only_warns() -> Result<()> {
+    let project = Project::new()?;
+    let misspelt = json!({"auth/validater": {"alg": "HS256"}});
+    let broken = json!({"modifier/lua-proxy": {"sources": ["broken.lua"], "pre": "tag()"}});
+    let closed = json!({"modifier/lua-endpoint": {"pre": "custom_error('no', 401)"}});
+    project.write("broken.lua", "function tag( end")?;
+    for gateway in gateways() {
+        project.write("krakend.json", project.document(&misspelt))?;
+        let process = project
+            .start(&format!("run {gateway} -c krakend.json"), &[])
+            .await?;
+        ensure!(project.log().contains("NOT PROTECTED"), "{}", project.log());
+        for (extra, outcome, count) in [
+            (&misspelt, "reloaded krakend.json", 1),
+            (&closed, "reloaded krakend.json", 2),
+            (&misspelt, "cannot reload", 1),
+            (&broken, "cannot reload", 2),
+        ] {
+            project.write("krakend.json", project.document(extra))?;
+            kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
+            until(outcome, LIMIT, || async {
+                let log = project.log();
+                Ok(if log.matches(outcome).count() == count {
+                    Seen::Yes(())
+                } else {
+                    Seen::No(log)
+                })
+            })
+            .await?;
+        }
+        ensure!(project.status(Ask::get("/a")).await? == 401, "{gateway}");
+        stop(process).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn migrate_rewrites_a_file_in_place_without_a_manager_and_says_what_changed() -> Result<()> {
+    let project = Project::new()?;
+    let long = "github_com/devopsfaith/krakend-cors";
+    project.write(
+        "krakend.yml",
+        format!("# ours\nversion: 3\nextra_config:\n  {long}: {{}}\n"),
+    )?;
+    let mut command = Command::new(sibling_bin_dir()?.join("krakend-cluster-manager"));
+    command
+        .args(["config", "migrate", "krakend.yml"])
+        .current_dir(&project.dir)
+        .env_clear();
+    let output = command.output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(output.status.success() && text.contains(long), "{output:?}");
+    let migrated = std::fs::read_to_string(project.path("krakend.yml"))?;
+    ensure!(
+        migrated == "# ours\nversion: 4\nextra_config:\n  security/cors: {}\n",
+        "{migrated}"
+    );
+    project
+        .krakend("check --strict -c krakend.yml", &[], 0)
+        .map(drop)
+}

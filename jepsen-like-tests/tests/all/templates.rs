@@ -1,0 +1,347 @@
+//! Templates, other file formats and doubtful documents, published to a fleet.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::options::find_krakend;
+use jepsen_like_tests::wait::{Seen, until};
+use serde_json::json;
+
+use crate::common;
+use crate::group::LIMIT;
+use crate::operator::command;
+use crate::staged::{NODES, Staged};
+
+const SECRET: &str = "plum-7741-of-the-node";
+
+/// A directory that is published from a machine without KrakenD.
+struct Repository<'r> {
+    staged: &'r Staged,
+    dir: PathBuf,
+}
+
+impl<'r> Repository<'r> {
+    fn new(staged: &'r Staged, name: &str) -> Self {
+        let dir = staged.group.dir.path().join(name);
+        Self { staged, dir }
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<()> {
+        let path = self.dir.join(name);
+        std::fs::create_dir_all(&self.dir)?;
+        std::fs::create_dir_all(path.parent().context("a directory")?)?;
+        Ok(std::fs::write(path, text)?)
+    }
+
+    /// A template whose endpoint `/a` has this `extra_config`, and calls `/documents/{name}`.
+    fn write_main(&self, extra: &str, name: &str) -> Result<()> {
+        let backend = self.staged.backend.url();
+        let text = format!(
+            r#"{{"version": 3, "host": ["{backend}"], "timeout": "20s", "endpoints": [{{"endpoint": "/a",
+            "extra_config": {{ {extra} }}, "backend": [{{"url_pattern": "/documents/{name}"}}]}}]}}"#
+        );
+        self.write("krakend.tmpl", &text)
+    }
+
+    /// Runs `config ACTION DIR FLAGS`, where `line` is the action and the flags, and expects this exit code.
+    async fn config(&self, line: &str, environment: &[(&str, &str)], code: i32) -> Result<String> {
+        let mut arguments: Vec<&str> = ["config"].into_iter().chain(line.split(' ')).collect();
+        let dir = self.dir.display().to_string();
+        arguments.push(&dir);
+        let mut command = tokio::process::Command::from(command(&self.staged.group, &arguments)?);
+        command
+            .env("PATH", "/nowhere")
+            .envs(environment.iter().copied());
+        let output = tokio::time::timeout(2 * LIMIT, command.kill_on_drop(true).output()).await??;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        ensure!(
+            output.status.code() == Some(code),
+            "`{line}`: {}: {text}",
+            output.status
+        );
+        Ok(text)
+    }
+}
+
+/// The name that each node's `/a` asks the backend for, or the status if that is not 200.
+async fn served(staged: &Staged) -> Result<Vec<String>> {
+    let mut all = Vec::new();
+    for node in 0..NODES {
+        let response = Ask::get("/a").send(staged.pool.public(node), LIMIT).await?;
+        all.push(match response.status.as_u16() {
+            200 => response.json()?["name"]
+                .as_str()
+                .context("a name")?
+                .to_owned(),
+            status => status.to_string(),
+        });
+    }
+    Ok(all)
+}
+
+async fn comes_to_serve(staged: &Staged, expected: [&str; NODES]) -> Result<()> {
+    until("the nodes serve their own rendering", LIMIT, || async {
+        let all = served(staged).await?;
+        Ok(if all == expected {
+            Seen::Yes(())
+        } else {
+            Seen::No(format!("{all:?}"))
+        })
+    })
+    .await
+}
+
+/// The first node runs KrakenD, the others the embedded gateway.
+async fn mixed_fleet() -> Result<Option<Staged>> {
+    let Some(krakend) = find_krakend() else {
+        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
+        return Ok(None);
+    };
+    let settings = |node| match node {
+        0 => format!("gateway: krakend\nkrakend_bin: {}", krakend.display()),
+        _ => "gateway: embedded".to_owned(),
+    };
+    Staged::start_each(1, settings).await.map(Some)
+}
+
+fn contains(dir: &Path, text: &str) -> Result<bool> {
+    for path in std::fs::read_dir(dir)?.flatten().map(|entry| entry.path()) {
+        let found = if path.is_dir() {
+            contains(&path, text)?
+        } else {
+            String::from_utf8_lossy(&std::fs::read(&path).unwrap_or_default()).contains(text)
+        };
+        if found {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_protection() -> Result<()>
+{
+    let Some(mut staged) = mixed_fleet().await? else {
+        return Ok(());
+    };
+    for (node, stage) in ["prod", "test", "dev"].into_iter().enumerate() {
+        let environment = [
+            ("STAGE", stage),
+            ("PARTNER_KEY", SECRET),
+            ("KRAKEND_CM_TOKEN", "own"),
+        ];
+        staged.pool.restart_with(node, &environment).await?;
+    }
+    staged.pool.all_joined(LIMIT).await?;
+    let repository = Repository::new(&staged, "gateway");
+    repository.write(
+        "settings/names.json",
+        r#"{"prod": "p", "test": "t", "dev": "d"}"#,
+    )?;
+    let name = r#"{{ index .names (env "STAGE") }}{{ env "KRAKEND_CM_TOKEN" | default "" | upper }}{{ env "PARTNER_KEY" | trunc 4 }}"#;
+    repository.write_main("", name)?;
+    let publisher = [("STAGE", "prod"), ("PARTNER_KEY", "of-the-publisher")];
+    let output = repository
+        .config("publish --yes --wait", &publisher, 0)
+        .await?;
+    ensure!(output.contains("each node renders"), "{output}");
+    ensure!(served(&staged).await? == ["pplum", "tplum", "dplum"]);
+
+    let guard = r#"{{ if ne (env "STAGE") "dev" }}"modifier/lua-endpoint": {"pre": "custom_error('no', 401)"}{{ end }}"#;
+    repository.write_main(guard, "open")?;
+    let output = repository.config("publish --wait", &publisher, 3).await?;
+    ensure!(
+        output.contains("node-3") && output.contains("lacks \"modifier/lua-endpoint\""),
+        "{output}"
+    );
+    repository
+        .config("publish --wait --var STAGE=dev", &[], 0)
+        .await?;
+    ensure!(served(&staged).await? == ["401", "401", "open"]);
+
+    // An edited preview would change nothing on the nodes.
+    let preview = staged.get("/v1/fleets/default/versions/2").await?["document"].take();
+    let edited = serde_json::from_str(&preview.to_string().replace("20s", "9s"))?;
+    let output = staged.publish(&edited, "", 1).await?;
+    ensure!(output.contains("only the preview"), "{output}");
+
+    staged.run("config rollback 2 --wait", 0).await?;
+    let manager = &staged.group.managers[0].dir;
+    ensure!(!contains(manager, SECRET)? && !contains(manager, "of-the-publisher")?);
+    staged.group.kill(0).await?;
+    staged
+        .pool
+        .restart_with(1, &[("STAGE", "dev"), ("PARTNER_KEY", "pear")])
+        .await?;
+    comes_to_serve(&staged, ["pplum", "dpear", "dplum"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() -> Result<()> {
+    let staged = Staged::start(1).await?;
+    let repository = Repository::new(&staged, "repository/gateway");
+    let guard = r#"{{ if .limits.on }}{{ include "guard.json" }}{{ end }}"#;
+    repository.write_main(guard, "open")?;
+    repository.write("config/prod/limits.json", r#"{"on": true}"#)?;
+    repository.write("config/partials/guard.json", r#"{{ not rendered }}"#)?;
+    repository.write(
+        "../shared/guard.json",
+        r#""modifier/lua-endpoint": {"pre": "custom_error('no', 401)"}"#,
+    )?;
+    repository.write("templates/README.md", "Write {{ env NAME }}.")?;
+    let output = repository.config("check", &[], 1).await?;
+    ensure!(
+        output.contains("krakend.tmpl:2") && output.contains("set FC_SETTINGS=config/prod"),
+        "{output}"
+    );
+    let settings = ("FC_SETTINGS", "/etc/krakend/config/prod");
+    let output = repository.config("publish", &[settings], 1).await?;
+    ensure!(
+        output.contains("set FC_PARTIALS=config/partials"),
+        "{output}"
+    );
+    repository
+        .config(
+            "publish --yes --wait",
+            &[settings, ("FC_PARTIALS", "../shared")],
+            0,
+        )
+        .await?;
+    ensure!(served(&staged).await? == ["401"; NODES]);
+    let manifest = staged.get("/v1/fleets/default/versions/2").await?["document"]["@bundle"].take();
+    ensure!(
+        manifest
+            .as_object()
+            .is_some_and(|it| it.keys().eq(["sources"])),
+        "{manifest}"
+    );
+
+    let copy = Repository::new(&staged, "copy");
+    staged
+        .run(&format!("config export --dir {}", copy.dir.display()), 0)
+        .await?;
+    let output = copy.config("publish --output json", &[], 0).await?;
+    ensure!(output.contains("\"unchanged\": true"), "{output}");
+
+    copy.write_main("", "{{ .limits.name }}")?;
+    let output = copy.config("publish", &[], 1).await?;
+    ensure!(output.contains("<no value>"), "{output}");
+    copy.write_main("", "{{ now }}")?;
+    let output = copy.config("publish", &[], 1).await?;
+    ensure!(
+        output.contains("krakend.tmpl:2") && output.contains("now"),
+        "{output}"
+    );
+    copy.write_main(
+        r#""modifier/lua-proxy": {"sources": ["tag.lua"], "pre": "tag()"}"#,
+        "x",
+    )?;
+    copy.write("tag.lua", "function tag( end")?;
+    let output = copy.config("check", &[], 1).await?;
+    ensure!(output.contains("tag.lua"), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gateways() -> Result<()> {
+    let Some(mut staged) = mixed_fleet().await? else {
+        return Ok(());
+    };
+    for node in 0..2 {
+        let environment = [
+            ("FC_ENABLE", "1"),
+            ("PARTNER_KEY", SECRET),
+            ("KRAKEND_TIMEOUT", "30s"),
+        ];
+        staged.pool.restart_with(node, &environment).await?;
+    }
+    staged.pool.all_joined(LIMIT).await?;
+    let repository = Repository::new(&staged, "gateway");
+    let yaml = format!(
+        "version: 4\ntimeout: 100ms\nhost: ['{}']\nendpoints:\n- {{endpoint: /slow, backend: [url_pattern: /slow]}}\n\
+         - {{endpoint: /a, timeout: 30s, backend: [url_pattern: '/documents/{{{{env `PARTNER_KEY`}}}}']}}\n",
+        staged.backend.url()
+    );
+    repository.write("krakend.yml", &yaml)?;
+    let file = repository.dir.join("krakend.yml");
+    staged.pool.terminate(2).await?;
+    staged
+        .run(
+            &format!("config publish {} --yes --wait", file.display()),
+            0,
+        )
+        .await?;
+    for address in [staged.pool.public(0), staged.pool.public(1)] {
+        ensure!(Ask::get("/a").send(address, LIMIT).await?.ok()?.json()?["name"] == SECRET);
+        Ask::get("/slow").send(address, LIMIT).await?.ok()?;
+    }
+    let shown = staged.run("nodes show node-1", 0).await?;
+    ensure!(shown.contains("Overrides   KRAKEND_TIMEOUT=30s"), "{shown}");
+
+    // The digests of a filled-in file are not the SHA-256 that a guess could be compared with.
+    let files = std::fs::read_dir(staged.pool.data(0).join("gateway"))?.flatten();
+    let files = files
+        .map(|it| it.path())
+        .filter(|it| it.extension().is_some_and(|it| it == "json"));
+    let mut digests = Vec::new();
+    for file in files {
+        let sum = std::process::Command::new("sha256sum")
+            .arg(&file)
+            .output()?
+            .stdout;
+        digests.extend(String::from_utf8(sum)?.get(..64).map(str::to_owned));
+        let edited = std::fs::read_to_string(&file)?.replace("\"/slow\"", "\"/edited\"");
+        std::fs::write(&file, edited)?;
+    }
+    let path = format!("/v1/nodes/{}", staged.pool.id(0));
+    let drift = until("the edit is reported", LIMIT, || async {
+        let drift = staged.get(&path).await?["drift"].take();
+        Ok(if drift.is_object() {
+            Seen::Yes(drift.to_string())
+        } else {
+            Seen::No("no drift".into())
+        })
+    });
+    let drift = drift.await?;
+    ensure!(
+        !digests.is_empty() && digests.iter().all(|it| !drift.contains(it)),
+        "{drift}"
+    );
+    staged.run("config adopt node-1 --yes --wait", 0).await?;
+    let adopted = staged.run("config export", 0).await?;
+    ensure!(
+        adopted.contains("/edited") && adopted.contains("\"version\": 4"),
+        "{adopted}"
+    );
+    ensure!(
+        !adopted.contains(SECRET) && adopted.contains("100ms"),
+        "{adopted}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_misspelt_protection_is_published_only_on_request_and_then_no_obstacle() -> Result<()> {
+    let staged = Staged::start(1).await?;
+    let mut document = staged.document("misspelt");
+    document["extra_config"] = json!({"acme/health-page": {}, "documentation/openapi": {}});
+    staged.publish(&document, "--wait", 0).await?;
+    let misspelt = json!({"auth/validater": {"alg": "HS256"}});
+    document["endpoints"][0]["extra_config"] = misspelt.clone();
+    let output = staged.publish(&document, "", 1).await?;
+    ensure!(
+        output.contains("auth/validator") && output.contains("--allow-warnings"),
+        "{output}"
+    );
+    staged
+        .publish(&document, "--allow-warnings --wait", 0)
+        .await?;
+    document["endpoints"]
+        .as_array_mut()
+        .context("endpoints")?
+        .reverse();
+    staged.publish(&document, "--wait", 0).await?;
+    document["endpoints"][0]["extra_config"] = misspelt;
+    staged.publish(&document, "", 1).await.map(drop)
+}
