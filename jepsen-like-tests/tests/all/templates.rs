@@ -248,24 +248,32 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
     let Some(mut staged) = mixed_fleet().await? else {
         return Ok(());
     };
+    let backend = staged.backend.url();
     for node in 0..2 {
         let environment = [
             ("FC_ENABLE", "1"),
             ("PARTNER_KEY", SECRET),
             ("KRAKEND_TIMEOUT", "30s"),
+            ("BACKEND", &backend),
         ];
         staged.pool.restart_with(node, &environment).await?;
     }
     staged.pool.all_joined(LIMIT).await?;
     let repository = Repository::new(&staged, "gateway");
-    let yaml = format!(
-        "version: 4\ntimeout: 100ms\nhost: ['{}']\nendpoints:\n- {{endpoint: /slow, backend: [url_pattern: /slow]}}\n\
-         - {{endpoint: /a, timeout: 30s, backend: [url_pattern: '/documents/{{{{env `PARTNER_KEY`}}}}']}}\n",
-        staged.backend.url()
-    );
-    repository.write("krakend.yml", &yaml)?;
+    let yaml = "version: 4\ntimeout: 100ms\nhost: ['{{ env `BACKEND` }}']\nendpoints:\n- {endpoint: /slow, backend: [url_pattern: /slow]}\n\
+         - {endpoint: /a, timeout: 30s, backend: [url_pattern: '/documents/{{ env `PARTNER_KEY` }}']}\n";
+    repository.write("krakend.yml", yaml)?;
     let file = repository.dir.join("krakend.yml");
     staged.pool.terminate(2).await?;
+    until("the nodes' variables are recorded", LIMIT, || async {
+        let nodes = staged.get("/v1/nodes").await?.to_string();
+        Ok(if nodes.matches("FC_ENABLE").count() == 2 {
+            Seen::Yes(())
+        } else {
+            Seen::No(nodes)
+        })
+    })
+    .await?;
     staged
         .run(
             &format!("config publish {} --yes --wait", file.display()),
@@ -277,7 +285,10 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
         Ask::get("/slow").send(address, LIMIT).await?.ok()?;
     }
     let shown = staged.run("nodes show node-1", 0).await?;
-    ensure!(shown.contains("Overrides   KRAKEND_TIMEOUT=30s"), "{shown}");
+    ensure!(
+        shown.contains("Overrides   FC_ENABLE=1, KRAKEND_TIMEOUT=30s"),
+        "{shown}"
+    );
 
     // The digests of a filled-in file are not the SHA-256 that a guess could be compared with.
     let files = std::fs::read_dir(staged.pool.data(0).join("gateway"))?.flatten();

@@ -49,10 +49,10 @@ pub struct Node {
     /// From the node's settings.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Features that a version may need, such as `syntax-4` and `templates`. Empty below feature level 12.
+    /// Features that a version may need, such as `syntax-4` and `templates`.
     #[serde(default)]
     pub capabilities: Vec<String>,
-    /// The `KRAKEND_*` variables that override root keys of every version on this node. Empty below feature level 12.
+    /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set. Empty below feature level 12.
     #[serde(default)]
     pub overrides: BTreeMap<String, String>,
     /// What this node is to serve. During a staged rollout it differs from node to node.

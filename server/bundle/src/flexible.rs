@@ -102,6 +102,11 @@ pub fn is_secret_variable(name: &str) -> bool {
     is_secret_name(name) || may_name_secret(name)
 }
 
+/// Whether a variable holds the programs' own settings or tokens, which a bundle must not read.
+pub fn is_reserved_variable(name: &str) -> bool {
+    name.starts_with("KRAKEND_NODE_") || name.starts_with("KRAKEND_CM_")
+}
+
 /// Whether a value is no secret, whatever its variable is called: hiding `true` would garble every log line.
 pub fn is_trivial_value(value: &str) -> bool {
     let trivial = ["", "true", "false", "null", "0", "1"];

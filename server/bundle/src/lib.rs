@@ -23,7 +23,8 @@ mod spec;
 mod tests;
 
 pub use flexible::{
-    Flexible, FlexibleError, Gap, GapKind, Rendered, is_secret_variable, is_trivial_value,
+    Flexible, FlexibleError, Gap, GapKind, Rendered, is_reserved_variable, is_secret_variable,
+    is_trivial_value,
 };
 pub use krakend_template::{RenderOptions, Variable, VariableUse};
 pub use layout::Layout;

@@ -7,11 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_document::Format;
-use krakend_redact::is_secret_name;
+use krakend_redact::{is_secret_name, without_secrets};
 use krakend_template::{RenderOptions, Variable, VariableUse, VariableUses};
 
 use crate::files::FileSource;
-use crate::flexible::{Flexible, FlexibleError, Gap, is_secret_variable, is_trivial_value};
+use crate::flexible::{
+    Flexible, FlexibleError, Gap, is_reserved_variable, is_secret_variable, is_trivial_value,
+};
 use crate::markers::{marker, references_suffice, unmark_json, unmark_text};
 use crate::references::is_name;
 use crate::{Kind, Reference};
@@ -92,7 +94,10 @@ impl<'p> Previewer<'p> {
         let mut known = values.clone();
         for (name, used) in &uses.named {
             let value = environment(name).filter(|_| *used == VariableUse::Computed);
-            let is_public = |value: &String| !is_secret_variable(name) || is_trivial_value(value);
+            let is_public = |value: &String| {
+                let may_be_secret = is_secret_variable(name) || without_secrets(value) != *value;
+                !is_reserved_variable(name) && (!may_be_secret || is_trivial_value(value))
+            };
             if let Some(value) = value.filter(is_public) {
                 known.entry(name.clone()).or_insert(value);
             }

@@ -157,6 +157,17 @@ fn no_secret_gets_into_a_preview_or_an_error() {
 }
 
 #[test]
+fn the_publishers_credentials_and_own_settings_are_no_defaults() {
+    let main = r#"{"a": "{{ env "DATABASE" | lower }}{{ env "KRAKEND_CM_SERVER" | lower }}"}"#;
+    let environment = [
+        ("DATABASE", "http://shop:hunTer2@db"),
+        ("KRAKEND_CM_SERVER", "http://m"),
+    ];
+    let published = publish(main, &environment).expect("published");
+    assert_eq!(published.manifest.variables, Some(BTreeMap::new()));
+}
+
+#[test]
 fn a_node_refuses_a_rendering_without_a_protection_of_the_preview() {
     let main = r#"{"endpoints": [{"endpoint": "/a", "extra_config": {
         {{ if ne (env "STAGE") "dev" }}"auth/validator": {"alg": "RS256"}{{ end }} }}]}"#;

@@ -12,7 +12,7 @@ pub const PROFILE_LEVEL: u32 = 12;
 pub struct NodeProfile {
     /// [`Capability::name`]s. They are stored as text, because a newer node may announce names that this program does not know.
     pub capabilities: BTreeSet<String>,
-    /// The `KRAKEND_*` variables that override root keys of every version on this node.
+    /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set.
     pub overrides: BTreeMap<String, String>,
 }
 

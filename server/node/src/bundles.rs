@@ -7,7 +7,7 @@ use std::sync::Arc;
 use krakend_bundle::files::StoredSources;
 use krakend_bundle::{
     FileRef, Given, Kind, Layout, Machine, Manifest, NodeRendering, Reference, Resolved, Spec,
-    is_secret_variable, is_trivial_value, resolve,
+    is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
 };
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
@@ -19,8 +19,6 @@ use crate::settings::Settings;
 use crate::{conceal, disk, flexible};
 
 const MAX_VALUE_BYTES: u64 = 1 << 20;
-/// The programs' own settings and tokens are nothing for a configuration to read.
-const OWN_VARIABLES: [&str; 2] = ["KRAKEND_NODE_", "KRAKEND_CM_"];
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
@@ -284,10 +282,9 @@ impl Machine for Bundles {
                 value,
             }));
         }
-        let is_own = OWN_VARIABLES.iter().any(|it| name.starts_with(it));
         let value = std::env::var(name)
             .ok()
-            .filter(|it| !it.is_empty() && !is_own);
+            .filter(|it| !it.is_empty() && !is_reserved_variable(name));
         Ok(value.map(|value| Given {
             is_secret: (is_secret || is_secret_variable(name)) && !is_trivial_value(&value),
             value,

@@ -16,6 +16,14 @@ impl ClusterState {
             None => !node.version.starts_with("0.1."),
         }
     }
+
+    /// The names of the node's capabilities that this program knows.
+    pub fn capabilities(&self, node: &NodeRecord) -> Vec<String> {
+        let all = Capability::ALL.into_iter();
+        all.filter(|it| self.has_capability(node, *it))
+            .map(|it| it.name().to_owned())
+            .collect()
+    }
 }
 
 impl Transaction<'_> {

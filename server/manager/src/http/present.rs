@@ -34,7 +34,6 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
     let twins = super::twins::of(api, node.id);
     let heard = api.nodes.sessions.heard_ms_ago(node.id);
     let heard_ms = heard.map(|ago| crate::clock::now_ms().saturating_sub(ago));
-    let profile = state.node_profile(node.id).cloned().unwrap_or_default();
     api::Node {
         id: node.id.to_string(),
         name: node.name.clone(),
@@ -51,8 +50,11 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
         version: node.version.clone(),
         joined_at: rfc3339(node.joined_ms),
         labels: state.labels(node.id).cloned().unwrap_or_default(),
-        capabilities: profile.capabilities.into_iter().collect(),
-        overrides: profile.overrides,
+        capabilities: state.capabilities(node),
+        overrides: state
+            .node_profile(node.id)
+            .map(|it| it.overrides.clone())
+            .unwrap_or_default(),
         desired_version: desired,
         applied_version: applied.map(|applied| applied.number),
         applied_digest: applied.map(|applied| applied.digest.to_string()),

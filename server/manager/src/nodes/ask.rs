@@ -67,7 +67,37 @@ async fn session(
     }
 }
 
+/// A request that changes nothing is repeated once if its session ends: a node reconnects right after it has joined, and when its
+/// gateway changes.
 pub(super) async fn ask_here(
+    port: &NodePort,
+    node_id: NodeId,
+    question: Asks,
+    within: Duration,
+) -> Result<Answer, AskNodeError> {
+    let is_read_only = matches!(
+        question,
+        Asks::ReadDocument(_) | Asks::ReadLog(_) | Asks::ReadLogLevel(_) | Asks::CheckDocument(_)
+    );
+    let retry = is_read_only.then(|| question.clone());
+    let started = Instant::now();
+    match (ask_once(port, node_id, question, within).await, retry) {
+        (Err(AskNodeError::Ended), Some(question)) => {
+            // The ended session leaves the registry a moment after it drops its requests.
+            tokio::time::sleep(LOOK_EVERY).await;
+            ask_once(
+                port,
+                node_id,
+                question,
+                within.saturating_sub(started.elapsed()),
+            )
+            .await
+        }
+        (result, _) => result,
+    }
+}
+
+async fn ask_once(
     port: &NodePort,
     node_id: NodeId,
     question: Asks,

@@ -72,6 +72,16 @@ impl Applier {
         Ok(Some(refusal))
     }
 
+    /// Has the gateway check a document that may be published, as this node would give it to the gateway.
+    ///
+    /// # Errors
+    /// As [`Runtime::check`](crate::runtime::Runtime::check).
+    pub async fn check(&self, document: Arc<Vec<u8>>) -> Result<(), ApplyError> {
+        self.runtime
+            .check(self.bundles.ready(&document)?.document())
+            .await
+    }
+
     /// The version's document: as it was prepared, as it is stored, or from the manager.
     pub(super) async fn fetch(
         &self,

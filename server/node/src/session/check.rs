@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 
 use crate::applier::{Applier, download};
 use crate::orders::Wanted;
-use crate::runtime::{ApplyError, Runtime};
+use crate::runtime::ApplyError;
 
 /// Documents at a time: each costs a process, and the gateway that serves needs the processor more.
 static PLACES: Semaphore = Semaphore::const_new(2);
@@ -21,9 +21,9 @@ pub async fn answer(
     id: u64,
     asked: &CheckDocument,
     manager: NodeServiceClient<Channel>,
-    runtime: Arc<dyn Runtime>,
+    applier: &Applier,
 ) -> Answer {
-    told(id, check(asked, manager, runtime).await)
+    told(id, check(asked, manager, applier).await)
 }
 
 /// Fetches and tries a version; nothing that serves is touched.
@@ -61,7 +61,7 @@ fn place() -> Result<SemaphorePermit<'static>, String> {
 async fn check(
     asked: &CheckDocument,
     manager: NodeServiceClient<Channel>,
-    runtime: Arc<dyn Runtime>,
+    applier: &Applier,
 ) -> Result<Option<String>, String> {
     let _place = place()?;
     let digest = |field, bytes: &[u8]| digest_from(field, bytes).map_err(|it| it.to_string());
@@ -73,7 +73,7 @@ async fn check(
     };
     let document = download::document(manager, &wanted).await;
     let document = document.map_err(|error| error.to_string())?;
-    match runtime.check(&document).await {
+    match applier.check(Arc::new(document)).await {
         Ok(()) => Ok(None),
         Err(ApplyError::Refused(refusal)) => Ok(Some(refusal.text)),
         Err(error) => Err(error.to_string()),

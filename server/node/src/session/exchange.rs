@@ -2,6 +2,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use krakend_bundle::Layout;
 use krakend_domain::Capability;
 use krakend_proto::node::manager_message::Message as In;
 use krakend_proto::node::node_message::Message as Out;
@@ -153,6 +154,8 @@ impl Exchange<'_> {
         if metrics.ip().is_unspecified() {
             metrics.set_ip(self.connection.local_ip);
         }
+        let mut overrides = follower.runtime.overrides().shown();
+        overrides.extend(Layout::is_enabled().then(|| ("FC_ENABLE".into(), "1".into())));
         wire::Hello {
             metrics_address: metrics.to_string(),
             store_id: follower.store_id.as_bytes().to_vec().into(),
@@ -171,7 +174,7 @@ impl Exchange<'_> {
             labels: follower.settings.labels.clone().into_iter().collect(),
             prepares: true,
             capabilities: Capability::ALL.map(|it| it.name().to_owned()).into(),
-            overrides: follower.runtime.overrides().shown().into_iter().collect(),
+            overrides: overrides.into_iter().collect(),
         }
     }
 
@@ -225,14 +228,11 @@ impl Exchange<'_> {
     fn answer(&self, question: wire::Question, state: &State) {
         let (desk, out) = (self.follower.desk.clone(), state.out.clone());
         let applier = self.follower.applier.clone();
-        let (runtime, manager) = (
-            self.follower.runtime.clone(),
-            self.connection.client.clone(),
-        );
+        let manager = self.connection.client.clone();
         tokio::spawn(async move {
             let answer = match &question.question {
                 Some(Asked::CheckDocument(asked)) => {
-                    check::answer(question.id, asked, manager, runtime).await
+                    check::answer(question.id, asked, manager, &applier).await
                 }
                 Some(Asked::Prepare(asked)) => {
                     check::prepare(question.id, asked, manager, &applier).await

@@ -35,11 +35,17 @@ pub fn load(files: &PublishedDirectory, main: &str, text: &str) -> Result<Flexib
     let guesses_partials = recorded.is_none() && given.partials.is_none();
     let fallback = recorded.unwrap_or_else(|| usual_layout(dir, main));
     let pick = |given: Option<String>, fallback| given.map(|it| relative_to(dir, &it)).or(fallback);
+    // A directory without such files is not recorded, because an export would not have it.
+    let lacks = |dir: &str, suffix: &str| {
+        files
+            .list(dir)
+            .is_ok_and(|names| !names.iter().any(|it| it.ends_with(suffix)))
+    };
     let layout = Layout {
         main: main.to_owned(),
-        settings: pick(given.settings, fallback.settings),
+        settings: pick(given.settings, fallback.settings).filter(|it| !lacks(it, ".json")),
         partials: pick(given.partials, fallback.partials),
-        templates: pick(given.templates, fallback.templates),
+        templates: pick(given.templates, fallback.templates).filter(|it| !lacks(it, ".tmpl")),
         output: given
             .output
             .map_or(fallback.output, |it| output_name(&it, main)),

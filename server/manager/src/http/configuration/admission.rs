@@ -23,6 +23,8 @@ use crate::nodes::required_capabilities;
 
 /// A refusal names at most this many nodes.
 const MAX_NAMED: usize = 10;
+/// A refusal lists at most this many findings.
+const MAX_LISTED: usize = 200;
 
 /// Query of a check and of a publication.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -49,9 +51,9 @@ impl AdmissionQuery {
         require_unedited_preview(body).await?;
         if !self.allow_warnings && report.warnings().any(|it| it.drops_protection) {
             let state = Box::pin(linearizable(api, deadline(headers)?)).await?.state;
-            let (fleet, body) = (fleet.clone(), body.clone());
-            let added = blocking(move || &unprotected(&body) - &served_unprotected(&state, &fleet));
-            require_protection(report.clone(), &added.await?)?;
+            let fleet = fleet.clone();
+            let served = blocking(move || served_unprotected(&state, &fleet)).await?;
+            require_protection(&report, &served)?;
         }
         Ok((report, digest))
     }
@@ -151,25 +153,22 @@ fn served_unprotected(state: &ClusterState, fleet: &FleetName) -> BTreeSet<Strin
         .collect()
 }
 
-/// Refuses the document if it has ineffective protections that the fleet does not serve yet.
-fn require_protection(mut report: Report, added: &BTreeSet<String>) -> Result<(), Failure> {
+/// Refuses the document if it has ineffective protections beyond the `served` ones. The summary has an entry for each.
+fn require_protection(report: &Report, served: &BTreeSet<String>) -> Result<(), Failure> {
     const ADVICE: &str = "to publish it all the same, pass --allow-warnings (allow_warnings=true)";
-    let Some(first) = added.first() else {
-        return Ok(());
+    let all = report.summary.iter().map(|kind| &kind.first);
+    let added = all.filter(|it| it.drops_protection && !served.contains(&it.subject));
+    let errors = added.take(MAX_LISTED).map(|finding| Finding {
+        severity: Severity::Error,
+        message: format!("{} ({ADVICE})", finding.message),
+        ..finding.clone()
+    });
+    let refusal = Report {
+        findings: errors.collect(),
+        summary: Vec::new(),
     };
-    let escalate = |finding: &mut Finding| {
-        finding.severity = Severity::Error;
-        finding.message = format!("{} ({ADVICE})", finding.message);
-    };
-    report
-        .findings
-        .retain(|it| it.drops_protection && added.contains(&it.subject));
-    report.findings.iter_mut().for_each(escalate);
-    report.summary.clear();
-    let mut failure = findings::refused(&report);
-    // A report lists only so many findings.
-    if report.findings.is_empty() {
-        failure.0.detail = format!("a protection has no effect: {first} ({ADVICE})");
+    if refusal.has_errors() {
+        return Err(findings::refused(&refusal));
     }
-    Err(failure)
+    Ok(())
 }

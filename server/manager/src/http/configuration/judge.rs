@@ -1,7 +1,7 @@
 //! What a document is judged by, before it is published.
 
 use axum::{body::Bytes, http::HeaderMap};
-use krakend_bundle::{Manifest, has_reference};
+use krakend_bundle::has_reference;
 use krakend_domain::{ClusterState, Digest, FleetName, GatewayKind, NodeState};
 use krakend_gateway::{Finding, Report, Severity, Strictness};
 use serde_json::Value;
@@ -58,15 +58,19 @@ impl Rules {
     }
 }
 
-/// A bundle is whole only on the nodes, which check it when they prepare it. Here nothing is said of values that they fill in.
-fn examine_bundle(rules: Rules, body: &[u8], manifest: &Manifest) -> (Report, Option<Value>) {
+/// A document that is whole only on the nodes, which check it themselves. Here nothing is said of the values that `is_filled_in`.
+fn examine_unfinished(
+    rules: Rules,
+    body: &[u8],
+    is_filled_in: &dyn Fn(&str) -> bool,
+) -> (Report, Option<Value>) {
     let strictness = match rules {
         Rules::Embedded => Strictness::Strict,
         Rules::Krakend | Rules::Either => Strictness::Lenient,
     };
     let (mut report, value) = krakend_gateway::examine_before_krakend(body, strictness);
-    if let Some(root) = value.as_ref().filter(|_| manifest.variables.is_some()) {
-        let is_open = |value: &Value| value.as_str().is_some_and(has_reference);
+    if let Some(root) = &value {
+        let is_open = |value: &Value| value.as_str().is_some_and(is_filled_in);
         let stands = |finding: &Finding| match root.pointer(&finding.pointer) {
             Some(Value::Array(items)) => !items.iter().any(is_open),
             value => !value.is_some_and(is_open),
@@ -92,6 +96,20 @@ fn with_doubts(known: &Report, mut strict: Report) -> Report {
     strict
 }
 
+/// Whether every node renders the plain versions that it gets.
+fn all_have_fc_enable(state: &ClusterState, fleet: &FleetName) -> bool {
+    let nodes = state.nodes_of(fleet);
+    let mut nodes = nodes
+        .filter(|node| node.state != NodeState::Removed)
+        .peekable();
+    let has = |id| {
+        state
+            .node_profile(id)
+            .is_some_and(|it| it.overrides.contains_key("FC_ENABLE"))
+    };
+    nodes.peek().is_some() && nodes.all(|node| has(node.id))
+}
+
 async fn checked(
     (api, fleet): (&Api, &FleetName),
     rules: Rules,
@@ -99,10 +117,17 @@ async fn checked(
 ) -> Result<(Report, Digest), Failure> {
     let manifest = bundles::manifest(body)?;
     let is_plain = manifest.is_none();
+    let is_template = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
+    let nodes_render = !is_template && api.group.look(|state| all_have_fc_enable(state, fleet));
     let check = move |body: &[u8]| {
-        let (report, value) = match &manifest {
-            Some(manifest) => examine_bundle(rules, body, manifest),
-            None => rules.examine(body),
+        let has_references = manifest.as_ref().is_some_and(|it| it.variables.is_some());
+        let is_filled_in = |text: &str| {
+            (has_references && has_reference(text)) || (nodes_render && text.contains("{{"))
+        };
+        let (report, value) = if !is_plain || nodes_render {
+            examine_unfinished(rules, body, &is_filled_in)
+        } else {
+            rules.examine(body)
         };
         (report, value.map(|value| canonical_digest(&value)))
     };
