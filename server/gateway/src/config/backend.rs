@@ -5,6 +5,7 @@ use super::extra;
 use super::levels::BACKEND;
 use super::model::{AllowList, Backend, Discovery, Encoding, Endpoint, OutputEncoding};
 use super::paths::{UrlPattern, clean_host, is_address, is_meant, is_sequential, parameters};
+use super::response_filters;
 use super::service::Inherited;
 use super::unfilled::variable_in;
 use super::walk::{Object, Walk};
@@ -24,6 +25,9 @@ pub fn read(
 ) -> Backend {
     walk.check_keys(object, &BACKEND);
     let extra = extra::read_inner(walk, object, Level::Backend);
+    if endpoint.output_encoding == OutputEncoding::NoOp {
+        response_filters::check_no_op_backend(walk, object);
+    }
     let discovery = read_discovery(walk, object, inherited);
     let method = object.text("method");
     let method = method.map_or_else(|| endpoint.method.clone(), |method| method.to_uppercase());

@@ -8,7 +8,7 @@ use super::model::{AllowList, Encoding, Endpoint, OutputEncoding};
 use super::paths::{Flaw, flaw};
 use super::service::Inherited;
 use super::walk::{Object, Walk};
-use super::{backend, extra, routes};
+use super::{backend, extra, response_filters, routes};
 use crate::layers::{Level, proxy};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
@@ -60,6 +60,7 @@ pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Opti
         extra,
     };
     read_backends(walk, object, inherited, &mut endpoint);
+    response_filters::check_endpoint(walk, object, &endpoint);
     is_routed.then_some(endpoint)
 }
 

@@ -1,5 +1,7 @@
 //! `extra_config` at its three levels.
 
+use std::collections::HashSet;
+
 use krakend_document::short_namespace;
 use serde_json::Value;
 
@@ -66,14 +68,19 @@ fn read_layer(walk: &mut Walk, extra: &Object<'_>, name: &str, level: Level, lay
     };
     check_edition(walk, extra, name, namespace);
     protections::check_nested(walk, "unknown-option", extra, name);
-    let renamed = check_options(walk, extra, name, namespace);
+    let reported = check_options(walk, extra, name, namespace);
+    // Some readers lower-case the names of their options.
+    let reported: HashSet<_> = reported
+        .iter()
+        .map(|pointer| pointer.to_lowercase())
+        .collect();
     let mut notes = Notes::for_syntax(walk.syntax);
     for check in checks {
         check(options, &mut notes);
     }
     for note in notes.found {
         let pointer = format!("{}{}", extra.to(name), note.pointer);
-        if !renamed.contains(&pointer) {
+        if !reported.contains(&pointer.to_lowercase()) {
             report(walk, pointer, note);
         }
     }

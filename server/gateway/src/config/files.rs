@@ -21,7 +21,7 @@ pub fn check_files(
     strictness: Strictness,
     read: &dyn Fn(&str) -> io::Result<Vec<u8>>,
 ) -> Report {
-    let Ok((text, value)) = source::read(document) else {
+    let Ok(source::Source { text, value, .. }) = source::read(document) else {
         return Report::default();
     };
     let value = as_krakend_reads(&value);

@@ -47,7 +47,7 @@ impl Report {
             });
             return self;
         };
-        let Ok((text, value)) = source::read(document) else {
+        let Ok(source::Source { text, value, .. }) = source::read(document) else {
             return self;
         };
         let value = as_krakend_reads(&value);

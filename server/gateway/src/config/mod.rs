@@ -3,6 +3,8 @@
 mod backend;
 mod client_ip;
 mod convert;
+mod duplicate_parser;
+mod duplicates;
 mod duration;
 mod endpoint;
 mod extra;
@@ -19,10 +21,12 @@ mod paths;
 mod positions;
 mod protections;
 mod report;
+mod response_filters;
 mod router;
 mod routes;
 mod service;
 mod source;
+mod synonyms;
 mod transport;
 mod unfilled;
 mod walk;
@@ -52,6 +56,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::engine::RouteTable;
+use source::Source;
 use walk::Walk;
 
 /// Whether KrakenD reads this key at the top level of a document.
@@ -95,39 +100,41 @@ pub fn parse(document: &[u8], strictness: Strictness) -> Result<(ServiceConfig, 
 /// The routes of a document that a real KrakenD serves, even if [`parse`] finds errors in it. `None` if it is not JSON, or has
 /// an unknown syntax version.
 pub fn parse_routes(document: &[u8]) -> Option<RouteTable> {
-    let (_, value) = source::read(document).ok()?;
-    let config = read_value(&mut Walk::new(Strictness::Lenient), &value)?;
+    let source = source::read(document).ok()?;
+    let config = read_source(&mut Walk::new(Strictness::Lenient), &source)?;
     Some(RouteTable::new(&config))
 }
 
 /// The [`Finding::subject`] of every protection in a document that has no effect.
 pub fn unprotected(document: &[u8]) -> BTreeSet<String> {
     let mut walk = Walk::new(Strictness::Lenient);
-    if let Ok((_, value)) = source::read(document) {
-        read_value(&mut walk, &value);
+    if let Ok(source) = source::read(document) {
+        read_source(&mut walk, &source);
     }
     walk.findings.into_dropped_protections()
 }
 
 /// What there is to a document: no value without JSON, no configuration without a version that is read here.
 fn look(document: &[u8], strictness: Strictness) -> (Option<ServiceConfig>, Report, Option<Value>) {
-    let (text, value) = match source::read(document) {
-        Ok(read) => read,
+    let source = match source::read(document) {
+        Ok(source) => source,
         Err(finding) => return (None, Report::of_one(*finding), None),
     };
     let mut walk = Walk::new(strictness);
-    let mut config = read_value(&mut walk, &value);
+    let mut config = read_source(&mut walk, &source);
     if let Some(config) = &mut config {
         config.unsupported = std::mem::take(&mut walk.unsupported);
     }
-    (config, walk.report(text), Some(value))
+    (config, walk.report(source.text), Some(source.value))
 }
 
-fn read_value(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
+fn read_source(walk: &mut Walk, source: &Source<'_>) -> Option<ServiceConfig> {
+    let value = &source.value;
     // Looked at first: every other line of an older version has its own mistakes.
     if !service::has_version(walk, value) {
         return None;
     }
+    duplicates::check(walk, value, &source.duplicates);
     let value = convert::converted(walk, value);
     unfilled::check_env_actions(walk, &value, &mut String::new());
     service::read(walk, &value)

@@ -9,7 +9,7 @@ use krakend_document::{ALIASES, Syntax, is_protecting, short_namespace};
 
 use super::nearest::did_you_mean;
 use super::walk::{Object, Walk, is_comment, is_inert};
-use super::{old_names, protections};
+use super::{old_names, protections, synonyms};
 
 /// Those of the community edition that have one name only, and two that every edition takes as documentation.
 static WITHOUT_ALIAS: [&str; 9] = [
@@ -141,7 +141,7 @@ pub fn is_protection(short: &str) -> bool {
 }
 
 /// What it means that KrakenD ignores a namespace that was meant as `short`.
-fn loss(short: &str) -> &'static str {
+pub fn loss(short: &str) -> &'static str {
     match short {
         "qos/http-cache" => "nothing is cached",
         _ if short.starts_with("qos/") => "nothing is limited",
@@ -151,7 +151,7 @@ fn loss(short: &str) -> &'static str {
 }
 
 /// Warns that a namespace which was meant as `meant` is ignored.
-fn ignored(walk: &mut Walk, code: &'static str, pointer: String, meant: &str, message: String) {
+pub fn ignored(walk: &mut Walk, code: &'static str, pointer: String, meant: &str, message: String) {
     if is_protection(short_namespace(meant)) {
         walk.unprotected(code, pointer, &message);
     } else {
@@ -248,7 +248,7 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
             let message = format!("{message}; run this fleet on KrakenD Enterprise");
             walk.doubtful("enterprise-namespace", pointer, message);
         }
-    } else {
+    } else if !synonyms::check_namespace(walk, "unknown-namespace", extra, name) {
         let meant = meant(walk, name);
         let message = unknown(name, meant, level);
         ignored(
@@ -273,12 +273,12 @@ pub fn check_edition(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &st
     }
 }
 
-/// Warns of options with their names of version 2, which KrakenD ignores. Returns the pointers of those options.
+/// Warns of options under a synonym or their name of version 2, which KrakenD ignores. Returns the pointers of those options.
 pub fn check_options(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) -> Vec<String> {
     let Some(options) = extra.object(name) else {
         return Vec::new();
     };
-    let mut reported = Vec::new();
+    let mut reported = synonyms::check_options(walk, &options, short);
     for (option, value) in options.map {
         let Some(present) = old_names::of_option(short, option) else {
             continue;
@@ -356,7 +356,7 @@ fn meant(walk: &mut Walk, name: &str) -> Option<&'static str> {
     same.next().filter(|_| same.next().is_none())
 }
 
-fn known_names() -> impl Iterator<Item = &'static str> {
+pub fn known_names() -> impl Iterator<Item = &'static str> {
     let short = ALIASES.iter().map(|(short, _)| *short);
     let others = WITHOUT_ALIAS.iter().chain(&ENTERPRISE).copied();
     short.chain(others.filter(|name| !name.starts_with("github")))
@@ -365,10 +365,13 @@ fn known_names() -> impl Iterator<Item = &'static str> {
 /// Warns if the unknown key `name` is a namespace, or a misspelt one, that stands beside `extra_config` instead of in it.
 /// Returns whether it is.
 pub fn check_beside(walk: &mut Walk, object: &Object<'_>, name: &str, level: &str) -> bool {
+    let short = short_namespace(name);
+    if !is_known(short) && synonyms::check_namespace(walk, "unknown-key", object, name) {
+        return true;
+    }
     if !name.contains('/') {
         return false;
     }
-    let short = short_namespace(name);
     let meant = if is_known(short) {
         Some(short)
     } else {

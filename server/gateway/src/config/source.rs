@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::duplicate_parser::{self, Duplicates};
 use super::positions::{offset_from_serde, position_of};
 use super::report::{Finding, Severity};
 use super::unfilled::{Unfilled, variable_at};
@@ -15,8 +16,16 @@ const TOML: &str = "this is TOML; the command lines read it from a file whose na
 const UTF_16: &str =
     "the document is UTF-16, as some editors and PowerShell save it; save it as UTF-8";
 
-/// The document's text and its value.
-pub fn read(document: &[u8]) -> Result<(&str, Value), Box<Finding>> {
+/// A document that is valid JSON.
+#[derive(Debug)]
+pub struct Source<'d> {
+    pub text: &'d str,
+    pub value: Value,
+    pub duplicates: Duplicates,
+}
+
+/// Parses a document.
+pub fn read(document: &[u8]) -> Result<Source<'_>, Box<Finding>> {
     let refuse = |code, line, column, message| {
         Box::new(Finding {
             severity: Severity::Error,
@@ -45,13 +54,17 @@ pub fn read(document: &[u8]) -> Result<(&str, Value), Box<Finding>> {
         };
         refuse("invalid-json", place.line, place.column, message.to_owned())
     })?;
-    let value = serde_json::from_str(text).map_err(|error| {
+    let (value, duplicates) = duplicate_parser::parse(text).map_err(|error| {
         let offset = offset_from_serde(text, error.line(), error.column());
         let place = position_of(text, offset);
         let message = why(text, offset, &error.to_string());
         refuse("invalid-json", place.line, place.column, message)
     })?;
-    Ok((text, value))
+    Ok(Source {
+        text,
+        value,
+        duplicates,
+    })
 }
 
 /// Why a text is no JSON, by what stands where the parser gave up.

@@ -78,7 +78,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
 
 /// `None` if the grant is disabled. The URI is `None` if no token can be had.
 fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Option<Uri>)> {
-    let written: Written = read(options, &NAMES, notes);
+    let written: Written = read(options, &NAMES, "the backend gets no token", notes)?;
     if written.is_disabled {
         return None;
     }

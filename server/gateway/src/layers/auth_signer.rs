@@ -9,7 +9,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
-use super::auth_keys::{Algorithm, KeyOptions, KeySource, SigningKey, encode, read};
+use super::auth_keys::{
+    Algorithm, KeyOptions, KeySource, REJECTS_ALL_REQUESTS, SigningKey, encode, read,
+};
 use super::failing::Failing;
 use super::{Notes, Place, ReadFile};
 use crate::engine::{
@@ -46,7 +48,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
 
 fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Algorithm)> {
     let known = [&NAMES[..], &KeyOptions::NAMES[..]].concat();
-    let written: Written = read(options, &known, notes);
+    let written: Written = read(options, &known, REJECTS_ALL_REQUESTS, notes)?;
     let algorithm = Algorithm::named(&written.alg);
     if algorithm.is_none() {
         let message = format!(

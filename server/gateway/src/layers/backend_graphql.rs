@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
+use krakend_redact::push_token;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -84,16 +85,20 @@ pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy
 impl Operation {
     /// `None` where KrakenD ignores the namespace.
     fn read(options: &Value, notes: &mut Notes) -> Option<Self> {
-        const IGNORED: &str = "so KrakenD forwards the client's request unchanged";
+        const IGNORED: &str = "so KrakenD forwards the client's request unchanged, and clients can send any operation";
+        if !options.is_object() {
+            notes.unprotected("", format!("the options are not an object, {IGNORED}"));
+            return None;
+        }
         let options = lowercased(options);
         notes.unknown_options(&options, &NAMES);
         let operation = Operation::deserialize(&options).map_err(|error| {
-            notes.ignored(
+            notes.unprotected(
                 "",
                 format!("these options cannot be read, {IGNORED}: {error}"),
             );
         });
-        let mut operation = operation.ok().filter(|_| options.is_object())?;
+        let mut operation = operation.ok()?;
         operation.kind.make_ascii_lowercase();
         for (name, value) in &operation.variables {
             if value == "" || value == "{}" {
@@ -104,23 +109,37 @@ impl Operation {
             }
         }
         if !matches!(operation.kind.as_str(), "query" | "mutation") {
-            notes.ignored(
+            notes.unprotected(
                 "/type",
-                format!("the type is neither \"query\" nor \"mutation\", {IGNORED}"),
+                format!("the type is neither \"query\" nor \"mutation\", {IGNORED}; set \"type\" to one of them"),
             );
             return None;
         }
+        if operation.kind == "mutation" {
+            operation.check_mutation_variables(notes);
+        }
         Some(operation)
+    }
+
+    fn check_mutation_variables(&self, notes: &mut Notes) {
+        for (name, value) in &self.variables {
+            let is_name = |name: &str| !name.is_empty() && !name.contains(['"', ':', ' ']);
+            if parameter_name(value).is_some_and(is_name) {
+                let mut pointer = "/variables".to_owned();
+                push_token(&mut pointer, name);
+                let message = format!(
+                    "KrakenD fills in parameters only for a query, so this mutation sends {value} literally; have clients send {name:?} in the request body"
+                );
+                notes.doubt(pointer, message);
+            }
+        }
     }
 
     /// The configured variables, with each `"{name}"` replaced by that parameter. A missing parameter is empty.
     fn variables_from_params(&self, request: &Request) -> Variables {
         let mut variables = self.variables.clone();
         for value in variables.values_mut() {
-            if let Some(name) = value
-                .as_str()
-                .and_then(|text| text.strip_prefix('{')?.strip_suffix('}'))
-            {
+            if let Some(name) = parameter_name(value) {
                 let name = go_names::param(name);
                 let param = request
                     .params
@@ -157,6 +176,11 @@ impl Operation {
         }
         members
     }
+}
+
+/// The name in a variable of the form `"{name}"`.
+fn parameter_name(variable: &Value) -> Option<&str> {
+    variable.as_str()?.strip_prefix('{')?.strip_suffix('}')
 }
 
 fn json_text(value: &Json) -> String {

@@ -44,7 +44,7 @@ mod telemetry_pages;
 mod telemetry_process;
 mod telemetry_syslog;
 mod url_query;
-mod validation_cel;
+pub(crate) mod validation_cel;
 mod validation_json_schema;
 
 pub use auth_keys::RemoteSets;

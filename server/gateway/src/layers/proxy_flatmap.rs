@@ -40,6 +40,11 @@ pub fn check(options: &Value, notes: &mut Notes) {
     }
 }
 
+/// Whether an operation, as it is written, deletes any field.
+pub fn is_deletion(operation: &Value) -> bool {
+    operation["type"] == "del" && operation["args"][0].is_string()
+}
+
 fn check_operation(operation: &Value, pointer: String, notes: &mut Notes) {
     let args = operation["args"].as_array();
     let texts = args.is_some_and(|it| it.iter().all(Value::is_string));

@@ -13,7 +13,8 @@ use http::{HeaderMap, StatusCode};
 use serde_json::Value as Options;
 
 use super::{NamedLog, Notes, Place, go_names};
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
+use crate::engine::{Answer, Body, CallError, NextProxy, Proxy, Refusal, Request};
+use crate::json::Json;
 
 const OF_REQUESTS: &str = "req";
 const OF_ANSWERS: &str = "resp";
@@ -64,6 +65,25 @@ pub fn check(options: &Options, notes: &mut Notes) {
             );
         }
     }
+}
+
+/// Whether an expression accepts a successful response whose body was not decoded. `None` if it does not read `resp_data`.
+pub fn passes_without_data(source: &str) -> Option<bool> {
+    let program = compiled(source).ok()?;
+    if !program.references().has_variable("resp_data") {
+        return None;
+    }
+    // Only a response with a body has a status in expressions.
+    let mut response = Answer::of(Json::empty_object());
+    response.body = Some(Body::full(bytes::Bytes::new()));
+    let now = now();
+    let mut context = Context::with_env(LANGUAGE.clone());
+    for name in VARIABLES {
+        if let Some(value) = of_answer(name, &response, &now) {
+            context.add_variable_from_value(name, value);
+        }
+    }
+    Some(matches!(program.execute(&context), Ok(Value::Bool(true))))
 }
 
 fn compiled(source: &str) -> Result<Program, String> {

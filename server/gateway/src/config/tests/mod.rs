@@ -1,6 +1,7 @@
 //! Documents as a whole; the single refusals are in `places`.
 
 mod files;
+mod lost_protections;
 mod places;
 mod protections;
 mod routes;

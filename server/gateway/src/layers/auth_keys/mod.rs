@@ -14,7 +14,7 @@ mod verify;
 mod tests;
 
 pub use algorithm::Algorithm;
-pub use options::read;
+pub use options::{REJECTS_ALL_REQUESTS, read};
 pub use remote::RemoteSets;
 pub use set::KeyName;
 pub use sign::SigningKey;

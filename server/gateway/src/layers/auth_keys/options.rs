@@ -6,6 +6,9 @@ use serde_json::Value;
 use crate::layers::options::lowercased;
 use crate::layers::{Notes, OptionNames};
 
+/// The effect of a validator or signer whose options KrakenD cannot decode.
+pub const REJECTS_ALL_REQUESTS: &str = "KrakenD starts, but responds to every request with 401";
+
 /// The options without which a validator, a signer or a revoker lets more through.
 const RESTRICTING: [&str; 11] = [
     "audience",
@@ -21,12 +24,14 @@ const RESTRICTING: [&str; 11] = [
     "token_keys",
 ];
 
-/// Reads options whose names count in any case; `null` is as good as nothing. What has another type is refused, as KrakenD does.
-pub fn read<O: DeserializeOwned + Default>(
+/// Reads options whose names count in any case; `null` is as good as nothing. Options that cannot be decoded are
+/// an error, whose message names their `effect` in KrakenD.
+pub fn read<O: DeserializeOwned>(
     options: &Value,
     known: &[&str],
+    effect: &str,
     notes: &mut Notes,
-) -> O {
+) -> Option<O> {
     let options = lowercased(options);
     notes.unknown_options(
         &options,
@@ -36,12 +41,23 @@ pub fn read<O: DeserializeOwned + Default>(
         },
     );
     let Value::Object(mut members) = options else {
-        notes.error("", "the options must be an object");
-        return O::default();
+        let message = if options.is_null() {
+            format!(
+                "the options are null, so {effect}; in YAML, indent them further than the name of the namespace"
+            )
+        } else {
+            format!("the options are not an object, so {effect}; write them as one")
+        };
+        notes.error("", message);
+        return None;
     };
     members.retain(|name, _| known.contains(&name.as_str()));
-    serde_json::from_value(Value::Object(members)).unwrap_or_else(|error| {
-        notes.error("", format!("KrakenD rejects these options: {error}"));
-        O::default()
-    })
+    serde_json::from_value(Value::Object(members))
+        .map_err(|error| {
+            notes.error(
+                "",
+                format!("these options cannot be decoded, so {effect}: {error}"),
+            )
+        })
+        .ok()
 }

@@ -45,7 +45,7 @@ impl FileKey {
             vault.decrypt(Nonce::from_slice(nonce), sealed).ok()
         });
         let Some(password) = password else {
-            let message = "the secret in secret_url does not decrypt this key, so KrakenD does not start; encrypt the key with that secret, and write it in base64";
+            let message = "the secret in secret_url does not decrypt this key, so KrakenD cannot read the key set; encrypt the key with that secret, and write it in base64";
             notes.error("/cypher_key", message);
             return None;
         };

@@ -50,10 +50,15 @@ impl KeyOptions {
         "cypher_key",
     ];
 
+    /// Whether the keys come over HTTPS, or the check for that is disabled.
+    pub fn is_source_allowed(&self) -> bool {
+        self.jwk_url.starts_with("https://") || self.disable_jwk_security
+    }
+
     /// Notes whatever is wrong with them.
     pub fn judge(&self, notes: &mut Notes) {
         let is_local = !self.jwk_local_path.is_empty();
-        if !self.jwk_url.starts_with("https://") && !self.disable_jwk_security {
+        if !self.is_source_allowed() {
             let message = match is_local {
                 true => {
                     "with jwk_local_path alone KrakenD answers every request with 401; add \"disable_jwk_security\": true"
@@ -71,7 +76,7 @@ impl KeyOptions {
             notes.doubt("/jwk_url", message);
         }
         if is_local && self.cache {
-            let message = "KrakenD does not start with both jwk_local_path and cache; remove cache";
+            let message = "KrakenD cannot use both jwk_local_path and cache; remove cache";
             notes.error("/cache", message);
         }
         if !self.pins(notes).is_empty() && (is_local || !self.jwk_url.starts_with("https://")) {
@@ -94,7 +99,7 @@ impl KeyOptions {
         for (at, written) in self.jwk_fingerprints.iter().enumerate() {
             let pointer = format!("/jwk_fingerprints/{at}");
             let Ok(bytes) = BASE64_URL_SAFE.decode(written) else {
-                let message = "KrakenD does not start with it: a fingerprint is the SHA-256 of a public key in base64url, with - and _ in place of + and /, and = at its end";
+                let message = "KrakenD cannot decode this: a fingerprint is the SHA-256 of a public key in base64url, with - and _ in place of + and /, and = at its end";
                 notes.error(pointer, message);
                 continue;
             };

@@ -48,7 +48,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
 }
 
 fn read_options(options: &Value, notes: &mut Notes) -> Option<(Size, Vec<String>)> {
-    let written: Written = read(options, &NAMES, notes);
+    let written: Written = read(options, &NAMES, "no token can be revoked", notes)?;
     let ttl = Duration::from_secs(written.ttl.min(MAX_TTL));
     let hashing = Hashing::named(&written.hash_name);
     let size = Size::new(

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::claims::{ClaimPath, Expected, Wanted};
 use crate::config::parse_duration;
 use crate::layers::Notes;
-use crate::layers::auth_keys::{Algorithm, KeyName, KeyOptions, read};
+use crate::layers::auth_keys::{Algorithm, KeyName, KeyOptions, REJECTS_ALL_REQUESTS, read};
 
 /// KrakenD takes no less.
 const LEAST_LEEWAY: Duration = Duration::from_secs(1);
@@ -80,11 +80,17 @@ impl Settings {
     /// `None` where there is no algorithm; whatever is wrong is noted.
     pub fn read(options: &Value, notes: &mut Notes) -> Option<Self> {
         let known = [&NAMES[..], &KeyOptions::NAMES[..]].concat();
-        let written: Written = read(options, &known, notes);
+        let written: Written = read(options, &known, REJECTS_ALL_REQUESTS, notes)?;
         let algorithm = Algorithm::named(&written.alg);
         if algorithm.is_none() {
+            // KrakenD gives up on an insecure key source before it looks at the algorithm.
+            let problem = if written.keys.is_source_allowed() {
+                "does not start with"
+            } else {
+                "does not know"
+            };
             let message = format!(
-                "KrakenD does not start with the algorithm {:?}; \"alg\" is one of {}",
+                "KrakenD {problem} the algorithm {:?}; \"alg\" is one of {}",
                 written.alg,
                 Algorithm::names()
             );

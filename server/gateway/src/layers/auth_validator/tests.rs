@@ -229,7 +229,7 @@ fn options_that_do_not_do_what_was_meant_are_told() {
         ),
         (
             json!({"jwk_local_path": "keys.json", "cache": true}),
-            "does not start",
+            "cannot use both",
         ),
         (
             json!({"jwk_fingerprints": ["AB:CD"]}),
@@ -245,7 +245,7 @@ fn options_that_do_not_do_what_was_meant_are_told() {
             "run a real KrakenD for this",
         ),
         (json!({"audiance": ["a"]}), "did you mean \"audience\"?"),
-        (json!({"audience": "a"}), "KrakenD rejects these options"),
+        (json!({"audience": "a"}), "cannot be decoded"),
         (json!({"scopes": ["a"]}), "without a scopes_key"),
         (
             json!({"scopes": ["a"], "scopes_key": "s", "scopes_matcher": "every"}),

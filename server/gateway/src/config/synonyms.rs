@@ -1,0 +1,234 @@
+//! Plausible names for protections that are too far from the real ones to count as misspellings. KrakenD ignores them all.
+
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use super::namespaces::{ignored, known_names, loss};
+use super::nearest::did_you_mean;
+use super::walk::{Object, Walk, is_comment, is_inert};
+
+/// Namespaces without their family, normalized. Generic words such as `basic` or `service` may be a plugin's, and are left out.
+const BARE_NAMESPACES: [(&str, &str); 17] = [
+    ("apikeys", "auth/api-keys"),
+    ("botdetector", "security/bot-detector"),
+    ("cel", "validation/cel"),
+    ("circuitbreaker", "qos/circuit-breaker"),
+    ("clientcredentials", "auth/client-credentials"),
+    ("jsonschema", "validation/json-schema"),
+    ("jwtvalidator", "auth/validator"),
+    ("luabackend", "modifier/lua-backend"),
+    ("luaendpoint", "modifier/lua-endpoint"),
+    ("luaproxy", "modifier/lua-proxy"),
+    ("ratelimit", "qos/ratelimit/router"),
+    ("ratelimitproxy", "qos/ratelimit/proxy"),
+    ("ratelimitrouter", "qos/ratelimit/router"),
+    ("ratelimitservice", "qos/ratelimit/service"),
+    ("revoker", "auth/revoker"),
+    ("signer", "auth/signer"),
+    ("validator", "auth/validator"),
+];
+
+/// The options of `auth/validator`, each with its normalized synonyms.
+const VALIDATOR_OPTIONS: [(&str, &[&str]); 4] = [
+    ("audience", &["aud", "auds", "audiences"]),
+    ("issuer", &["iss", "issuers", "issuerurl", "issueruri"]),
+    ("roles", &["role", "groups"]),
+    ("scopes", &["scope", "scp", "permissions"]),
+];
+
+/// Words that qualify an option without changing its meaning, as in `required_roles`.
+const QUALIFIERS: [&str; 7] = [
+    "accepted", "allowed", "allow", "expected", "required", "require", "valid",
+];
+
+/// Normalized synonyms of `max_rate`.
+const RATES: [&str; 14] = [
+    "limit",
+    "max",
+    "maxlimit",
+    "maxrequests",
+    "maxrps",
+    "qps",
+    "rate",
+    "ratelimit",
+    "requests",
+    "requestsperhour",
+    "requestsperminute",
+    "requestspersecond",
+    "rpm",
+    "rps",
+];
+
+/// The namespaces that have a family, by their normalized names.
+static NAMESPACES: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
+    let names = known_names().filter(|name| name.contains('/'));
+    names.map(|name| (normalize(name), name)).collect()
+});
+
+/// Lower case, without separators.
+fn normalize(name: &str) -> String {
+    name.replace(['/', '.', '_', '-', ':', ' '], "")
+        .to_lowercase()
+}
+
+/// Reports the unknown member `name` if it is a namespace with other separators, without its family, or split into nested
+/// objects. Returns whether it is.
+pub fn check_namespace(
+    walk: &mut Walk,
+    code: &'static str,
+    parent: &Object<'_>,
+    name: &str,
+) -> bool {
+    let Some(value) = parent.map.get(name) else {
+        return false;
+    };
+    let nested = nested_namespaces(parent, name, "");
+    for (pointer, meant) in &nested {
+        let message = format!(
+            "KrakenD does not read a namespace from nested objects, so {}; did you mean {meant:?}, as one key of \"extra_config\"?",
+            loss(meant)
+        );
+        ignored(walk, code, pointer.clone(), meant, message);
+    }
+    if !nested.is_empty() {
+        return true;
+    }
+    // With a slash it is a misspelling; `false` or `0` switches nothing on.
+    let is_candidate = !name.contains('/') && (value.is_object() || !is_inert(value));
+    let Some(meant) = namespace(&normalize(name)).filter(|_| is_candidate) else {
+        return false;
+    };
+    let message = format!(
+        "KrakenD ignores {name:?}, so {}; did you mean {meant:?} in \"extra_config\"?",
+        loss(meant)
+    );
+    let beside = parent
+        .map
+        .get("extra_config")
+        .and_then(|extra| extra.get(meant));
+    if parent.map.get(meant).or(beside) == Some(value) {
+        walk.warn(
+            code,
+            parent.to(name),
+            format!("KrakenD ignores {name:?}, which repeats {meant:?}"),
+        );
+    } else {
+        ignored(walk, code, parent.to(name), meant, message);
+    }
+    true
+}
+
+fn namespace(normalized: &str) -> Option<&'static str> {
+    let full = NAMESPACES.iter().map(|(key, name)| (key.as_str(), *name));
+    let (_, name) = full
+        .chain(BARE_NAMESPACES)
+        .find(|(key, _)| *key == normalized)?;
+    Some(name)
+}
+
+/// The pointers and names of the namespaces that the members of `name` complete. `prefix` holds the normalized outer names.
+fn nested_namespaces(parent: &Object<'_>, name: &str, prefix: &str) -> Vec<(String, &'static str)> {
+    let token = normalize(name);
+    let prefix = format!("{prefix}{token}");
+    let completions = || {
+        NAMESPACES
+            .iter()
+            .filter(|(key, _)| key.starts_with(&prefix))
+    };
+    if token.is_empty() || completions().next().is_none() {
+        return Vec::new();
+    }
+    let Some(holder) = parent.object(name) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    for member in holder.map.keys().filter(|member| !is_comment(member)) {
+        let deeper = nested_namespaces(&holder, member, &prefix);
+        if !deeper.is_empty() {
+            found.extend(deeper);
+            continue;
+        }
+        let token = normalize(member);
+        let endings = completions().map(|(key, _)| &key[prefix.len()..]);
+        // Short endings such as `cel` are one edit away from unrelated words.
+        let endings = endings.filter(|ending| ending.len() > 5 || *ending == token);
+        let meant = match did_you_mean(&token, endings) {
+            Some(ending) => namespace(&format!("{prefix}{ending}")),
+            None if prefix == "qos" && token == "ratelimit" => namespace(&token),
+            None => None,
+        };
+        found.extend(meant.map(|meant| (holder.to(member), meant)));
+    }
+    found
+}
+
+/// Reports synonyms of restricting options in the namespace with the short name `short`. Returns their pointers.
+pub fn check_options(walk: &mut Walk, options: &Object<'_>, short: &str) -> Vec<String> {
+    let find = match short {
+        "auth/validator" => validator_option,
+        _ if short.starts_with("qos/ratelimit/") => rate_option,
+        _ => return Vec::new(),
+    };
+    let mut reported = Vec::new();
+    for (name, value) in options.map.iter().filter(|(name, _)| !is_comment(name)) {
+        let Some(synonym) = find(options, &normalize(name), value) else {
+            continue;
+        };
+        let message = format!(
+            "KrakenD ignores the option {name:?}; did you mean {:?}?",
+            synonym.meant
+        );
+        if synonym.is_covered || is_inert(value) {
+            walk.warn("bad-option", options.to(name), message);
+        } else {
+            walk.unprotected("bad-option", options.to(name), &message);
+        }
+        reported.push(options.to(name));
+    }
+    reported
+}
+
+/// An option under a name that KrakenD ignores.
+struct Synonym {
+    meant: &'static str,
+    /// Whether a real option provides the protection anyway.
+    is_covered: bool,
+}
+
+fn validator_option(options: &Object<'_>, name: &str, value: &Value) -> Option<Synonym> {
+    let unqualified = QUALIFIERS.iter().find_map(|word| name.strip_prefix(word));
+    let (meant, _) = VALIDATOR_OPTIONS.into_iter().find(|(meant, synonyms)| {
+        unqualified == Some(meant) || synonyms.contains(&unqualified.unwrap_or(name))
+    })?;
+    let is_covered = options.map.get(meant).is_some_and(|real| {
+        real == value
+            || real
+                .as_array()
+                .is_some_and(|items| items == std::slice::from_ref(value))
+    });
+    Some(Synonym { meant, is_covered })
+}
+
+fn rate_option(options: &Object<'_>, name: &str, _: &Value) -> Option<Synonym> {
+    let is_set = |option: &str| {
+        options
+            .map
+            .get(option)
+            .and_then(Value::as_f64)
+            .is_some_and(|rate| rate > 0.0)
+    };
+    let per_client = name
+        .strip_prefix("client")
+        .or_else(|| name.strip_suffix("perclient"));
+    RATES
+        .contains(&per_client.unwrap_or(name))
+        .then(|| Synonym {
+            meant: if per_client.is_some() {
+                "client_max_rate"
+            } else {
+                "max_rate"
+            },
+            is_covered: is_set("client_max_rate") || per_client.is_none() && is_set("max_rate"),
+        })
+}

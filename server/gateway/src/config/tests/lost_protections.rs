@@ -1,0 +1,267 @@
+//! Protections that are lost to duplicate members, the no-op encoding, or a plausible but wrong name.
+
+use super::*;
+
+const VALIDATOR: &str = r#""alg": "RS256", "jwk_url": "https://id.example.com/keys""#;
+const DELETION: &str = r#""proxy": {"flatmap_filter": [{"type": "del", "args": ["secret"]}]}"#;
+const NO_OP: &str = r#", "output_encoding": "no-op""#;
+
+fn extra(namespaces: &str) -> String {
+    format!(r#", "extra_config": {{{namespaces}}}"#)
+}
+
+fn validator(more: &str) -> String {
+    format!(r#""auth/validator": {{{VALIDATOR}{more}}}"#)
+}
+
+fn in_endpoint(namespaces: &str) -> String {
+    document("", &extra(namespaces), "")
+}
+
+#[track_caller]
+fn assert_dropped(text: &str, words: &str) {
+    for strictness in [Strictness::Strict, Strictness::Lenient] {
+        let report = check(text.as_bytes(), strictness);
+        let dropped: Vec<_> = report.warnings().filter(|it| it.drops_protection).collect();
+        assert!(
+            !report.has_errors() && dropped.len() == 1,
+            "{text}\n{report}"
+        );
+        assert!(dropped[0].message.contains(words), "{text}\n{report}");
+        assert_eq!(
+            unprotected(text.as_bytes()),
+            [dropped[0].subject.clone()].into()
+        );
+    }
+}
+
+#[track_caller]
+fn assert_plain_warning(text: &str, words: &str) {
+    let report = check(text.as_bytes(), Strictness::Strict);
+    assert!(
+        !report.has_errors() && report.to_string().contains(words),
+        "{text}\n{report}"
+    );
+    assert!(unprotected(text.as_bytes()).is_empty(), "{text}\n{report}");
+}
+
+#[track_caller]
+fn assert_clean(text: &str) {
+    assert_eq!(
+        check(text.as_bytes(), Strictness::Lenient),
+        Report::default(),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_duplicate_that_overwrites_a_protection_drops_it() {
+    let (open, admin) = (validator(""), validator(r#", "roles": ["admin"]"#));
+    let limit = extra(r#""qos/ratelimit/router": {"max_rate": 5}"#);
+    let twice = document("", &(extra(&open) + &limit), "");
+    assert_dropped(&twice, "the earlier \"auth/validator\"");
+    assert_eq!(
+        Vec::from_iter(unprotected(twice.as_bytes())),
+        ["GET /a/{id}: extra_config"]
+    );
+    let bots = extra(r#""security/bot-detector": {"deny": ["a"]}"#);
+    let endpoints = format!(
+        r#", "endpoints": [{{"endpoint": "/a/{{id}}"{}}}]"#,
+        extra(&open)
+    );
+    let schema = r#""validation/json-schema": {"additionalProperties": false, "additionalProperties": true}"#;
+    for (text, lost) in [
+        (document("", &(extra(&admin) + &extra(&open)), ""), "roles"),
+        (in_endpoint(&format!("{admin}, {open}, {open}")), "roles"),
+        (
+            in_endpoint(&validator(r#", "roles": ["a"], "roles": []"#)),
+            "roles",
+        ),
+        (in_endpoint(schema), "additionalProperties"),
+        (
+            document("", "", r#", "deny": ["a"], "deny": ["b"]"#),
+            "deny",
+        ),
+        (
+            document("", "", r#", "allow": ["a"], "allow": []"#),
+            "allow",
+        ),
+        (
+            document(
+                "",
+                r#", "backend": [{"url_pattern": "/b", "deny": ["a"]}]"#,
+                "",
+            ),
+            "deny",
+        ),
+        (
+            document("", "", &(extra(DELETION) + &extra(""))),
+            "flatmap_filter",
+        ),
+        (
+            document(&(bots + &extra("")), "", ""),
+            "security/bot-detector",
+        ),
+        (document(&endpoints, "", ""), "auth/validator"),
+    ] {
+        assert_dropped(&text, &format!("the earlier {lost:?}"));
+    }
+}
+
+#[test]
+fn other_duplicates_are_plain_warnings() {
+    let (open, admin) = (validator(""), validator(r#", "roles": ["admin"]"#));
+    for text in [
+        document("", r#", "timeout": "1s", "timeout": "2s""#, ""),
+        document("", "", r#", "deny": ["a"], "deny": ["a", "b"]"#),
+        document("", "", r#", "allow": ["a", "b"], "allow": ["a"]"#),
+        in_endpoint(&format!("{admin}, {admin}")),
+        in_endpoint(&format!("{open}, {admin}")),
+        in_endpoint(&validator(r#", "cache": true, "cache": false"#)),
+    ] {
+        assert_plain_warning(&text, "[duplicate-key]");
+    }
+}
+
+#[test]
+fn environment_overrides_and_repeated_comments_are_not_reported() {
+    let bots = |agent: &str| {
+        extra(&format!(
+            r#""security/bot-detector": {{"deny": ["{agent}"]}}"#
+        ))
+    };
+    assert_clean(&document(r#", "port": 81, "port": 82"#, "", ""));
+    assert_clean(&document(&(bots("a") + &bots("b")), "", ""));
+    assert_clean(&document("", r#", "@c": 1, "@c": {"a": 1, "a": 2}"#, ""));
+}
+
+#[test]
+fn a_filter_that_never_sees_the_body_is_dropped() {
+    let cel = |source: &str| {
+        extra(&format!(
+            r#""validation/cel": [{{"check_expr": "{source}"}}]"#
+        ))
+    };
+    let no_secret = cel("resp_completed && !has(resp_data.secret)");
+    for backend in [
+        r#", "allow": ["a"]"#,
+        r#", "deny": "a""#,
+        &extra(DELETION),
+        &no_secret,
+    ] {
+        assert_dropped(&document("", NO_OP, backend), "no-op");
+        assert_clean(&document("", "", backend));
+    }
+    assert_dropped(&document("", &format!("{NO_OP}{no_secret}"), ""), "no-op");
+    assert_dropped(&in_endpoint(DELETION), "move it to the backend");
+    assert_plain_warning(
+        &document("", NO_OP, &cel("has(resp_data.id)")),
+        "rejects valid",
+    );
+    assert_clean(&document("", NO_OP, &cel("resp_metadata_status == 200")));
+    assert_clean(&document("", NO_OP, r#", "allow": ["*"], "deny": []"#));
+}
+
+#[test]
+fn a_synonym_of_a_restricting_option_names_the_real_one() {
+    for (written, meant) in [
+        ("aud", "audience"),
+        ("ISS", "issuer"),
+        ("role", "roles"),
+        ("required_roles", "roles"),
+        ("allowedRoles", "roles"),
+        ("scope", "scopes"),
+        ("required_scopes", "scopes"),
+    ] {
+        let text = in_endpoint(&validator(&format!(r#", "{written}": "a""#)));
+        assert_dropped(&text, &format!("did you mean {meant:?}"));
+        assert_eq!(check(text.as_bytes(), Strictness::Strict).findings.len(), 1);
+    }
+    assert_plain_warning(
+        &in_endpoint(&validator(r#", "aud": "a", "audience": ["a"]"#)),
+        "\"audience\"",
+    );
+    let limit = |options: &str| in_endpoint(&format!(r#""qos/ratelimit/router": {{{options}}}"#));
+    for written in ["rate", "limit", "rate_limit"] {
+        assert_dropped(&limit(&format!(r#""{written}": 5"#)), "\"max_rate\"");
+        assert_plain_warning(
+            &limit(&format!(r#""{written}": 5, "max_rate": 9"#)),
+            "\"max_rate\"",
+        );
+    }
+    assert_dropped(
+        &limit(r#""client_rate": 1, "max_rate": 9"#),
+        "\"client_max_rate\"",
+    );
+}
+
+#[test]
+fn a_namespace_in_another_notation_names_the_real_one() {
+    for (written, meant) in [
+        (r#""auth": {"validator": {}}"#, "auth/validator"),
+        (r#""auth": {"validater": {}}"#, "auth/validator"),
+        (r#""validator": {}"#, "auth/validator"),
+        (r#""auth.validator": {}"#, "auth/validator"),
+        (r#""auth_validator": {}"#, "auth/validator"),
+        (
+            r#""qos": {"ratelimit": {"router": {"max_rate": 1}}}"#,
+            "qos/ratelimit/router",
+        ),
+        (
+            r#""qos": {"ratelimit": {"max_rate": 1}}"#,
+            "qos/ratelimit/router",
+        ),
+        (r#""qos/ratelimit": {"proxy": {}}"#, "qos/ratelimit/proxy"),
+    ] {
+        let words = format!("did you mean {meant:?}");
+        assert_dropped(&in_endpoint(written), &words);
+        assert_dropped(&document("", &format!(", {written}"), ""), &words);
+    }
+    for written in [
+        r#""acme/health-page": {}"#,
+        r#""auth": {"user": "a"}"#,
+        r#""security": {"cors": {}}"#,
+        r#""ratelimit": false"#,
+    ] {
+        assert_plain_warning(&in_endpoint(written), "[unknown-namespace]");
+    }
+}
+
+#[test]
+fn graphql_without_a_valid_type_lets_clients_send_any_operation() {
+    let graphql =
+        |options: &str| document("", "", &extra(&format!(r#""backend/graphql": {options}"#)));
+    for options in [
+        r#"{"query": "{a}"}"#,
+        r#"{"type": "querry"}"#,
+        r#"{"type": 1}"#,
+        "null",
+        "[]",
+    ] {
+        assert_dropped(&graphql(options), "any operation");
+    }
+    let with_parameter = |kind: &str| {
+        graphql(&format!(
+            r#"{{"type": "{kind}", "variables": {{"id": "{{id}}"}}}}"#
+        ))
+    };
+    assert_plain_warning(&with_parameter("mutation"), "literally");
+    assert_clean(&with_parameter("query"));
+}
+
+#[test]
+fn an_unreadable_validator_is_refused_without_claiming_that_krakend_exits() {
+    for (namespaces, words) in [
+        (r#""auth/validator": null"#.to_owned(), "indent"),
+        (r#""auth/validator": {}"#.to_owned(), "401"),
+        (validator(r#", "roles": "admin""#), "401"),
+    ] {
+        let report = check(in_endpoint(&namespaces).as_bytes(), Strictness::Strict);
+        let text = report.to_string();
+        assert!(
+            report.has_errors() && text.contains(words) && text.contains("401"),
+            "{text}"
+        );
+        assert!(!text.contains("does not start"), "{text}");
+    }
+}
