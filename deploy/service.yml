@@ -49,7 +49,7 @@ seed: 192.168.1.100:7000
 # ([::]:8080 on a machine that has IPv6 alone); a new version that names others is served there without a restart.
 #listen: 0.0.0.0:8080
 
-# A krakend.json to serve until the fleet has a version. Alone, the one to serve.
+# A configuration to serve until the fleet has a version; alone, the one to serve. JSON, YAML, TOML, or with FC_ENABLE a template.
 #config: /etc/krakend/krakend.json
 
 # /livez, /readyz, /metrics (Prometheus), /v1/status and /v1/members. They change nothing and ask for no token: keep them

@@ -166,6 +166,21 @@ async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_prote
     let output = staged.publish(&edited, "", 1).await?;
     ensure!(output.contains("only the preview"), "{output}");
 
+    let output = staged.run("config export", 1).await?;
+    ensure!(output.contains("--dir"), "{output}");
+
+    // The preview does not take this branch, so only the node can find the typo.
+    let typo = r#"{{ if eq (env "STAGE") "test" }}"auth/validater": {"alg": "RS256"}{{ end }}"#;
+    repository.write_main(typo, "open")?;
+    let output = repository.config("publish --wait", &publisher, 3).await?;
+    ensure!(
+        output.contains("node-2") && output.contains("auth/validater"),
+        "{output}"
+    );
+    repository
+        .config("publish --wait --allow-warnings", &publisher, 0)
+        .await?;
+
     staged.run("config rollback 2 --wait", 0).await?;
     let manager = &staged.group.managers[0].dir;
     ensure!(!contains(manager, SECRET)? && !contains(manager, "of-the-publisher")?);

@@ -99,7 +99,10 @@ pub struct Rendered {
 
 /// Whether a variable's name suggests a secret.
 pub fn is_secret_variable(name: &str) -> bool {
-    is_secret_name(name) || may_name_secret(name)
+    /// Usual in variables, but too ambiguous for the keys of a document.
+    const SUFFIXES: [&str; 6] = ["_PASS", "_PWD", "_PW", "_PAT", "_DSN", "_SALT"];
+    let upper = name.to_ascii_uppercase();
+    is_secret_name(name) || may_name_secret(name) || SUFFIXES.iter().any(|it| upper.ends_with(it))
 }
 
 /// Whether a variable holds the programs' own settings or tokens, which a bundle must not read.

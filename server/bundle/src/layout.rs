@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// KrakenD's `-c` and `FC_*` variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct Layout {
     pub main: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -25,9 +25,6 @@ fn variable(name: &str) -> Option<String> {
 }
 
 impl Layout {
-    /// The source file in which a bundle records its layout, so that an exported directory is published as it was.
-    pub const FILE: &str = ".flexible-config.json";
-
     /// Whether the environment turns templates on. As in KrakenD, any value does, even `0`.
     pub fn is_enabled() -> bool {
         variable("FC_ENABLE").is_some()

@@ -19,8 +19,10 @@ mod preview;
 mod references;
 mod resolve;
 mod spec;
+mod template_record;
 #[cfg(test)]
 mod tests;
+mod undecided;
 
 pub use flexible::{
     Flexible, FlexibleError, Gap, GapKind, Rendered, is_reserved_variable, is_secret_variable,
@@ -35,3 +37,5 @@ pub use preview::{Preview, PreviewError, Previewer};
 pub use references::{Kind, Reference, has_reference, has_secret};
 pub use resolve::{Given, Machine, Resolved, resolve};
 pub use spec::{Answered, Spec};
+pub use template_record::TemplateRecord;
+pub use undecided::is_undecided;

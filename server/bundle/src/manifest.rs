@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::NodeRendering;
+use crate::{NodeRendering, TemplateRecord};
 
 /// The document's member that holds it.
 pub const KEY: &str = "@bundle";
@@ -43,7 +43,7 @@ pub struct Manifest {
     /// Requests with the answers that they must get.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub specs: BTreeMap<String, FileRef>,
-    /// The template that it was rendered from, with settings and partials. Nodes need them only with `render`.
+    /// The template that it was rendered from, with settings and partials. Without `render`, nodes need only its [`TemplateRecord`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sources: BTreeMap<String, FileRef>,
     /// Present when references are filled in; the values hold on nodes that have none of their own.
@@ -105,7 +105,8 @@ impl Manifest {
 
     /// What a node fetches.
     pub fn needed(&self) -> impl Iterator<Item = (&String, &FileRef)> {
-        let sources = self.sources.iter().filter(|_| self.render.is_some());
+        let is_needed = move |name: &str| self.render.is_some() || name == TemplateRecord::FILE;
+        let sources = self.sources.iter().filter(move |it| is_needed(it.0));
         self.files.iter().chain(&self.specs).chain(sources)
     }
 

@@ -39,11 +39,12 @@ pub(crate) fn unmark_json(rendered: &str, keeps_own: bool) -> Unmarked {
             is_escaped = sign == '\\' && !is_escaped;
         }
         let (inner, after) = after.split_once('}').unwrap_or((after, ""));
+        let inner = repaired(inner);
         text += before;
         text += &if is_quoted {
             format!("${{{inner}}}")
         } else {
-            let name = inner.strip_prefix("secret:").unwrap_or(inner);
+            let name = inner.strip_prefix("secret:").unwrap_or(&inner);
             format!("\"${{json:{name}}}\"")
         };
         rest = after;
@@ -51,6 +52,19 @@ pub(crate) fn unmark_json(rendered: &str, keeps_own: bool) -> Unmarked {
     Unmarked {
         text: text + rest,
         has_references: true,
+    }
+}
+
+/// What is left of a marker after functions such as `upper` or `replace`, as a valid reference.
+fn repaired(inner: &str) -> String {
+    let inner = match inner.split_once(':') {
+        Some((kind, name)) if kind.eq_ignore_ascii_case("secret") => format!("secret:{name}"),
+        _ => inner.to_owned(),
+    };
+    if has_reference(&format!("${{{inner}}}")) {
+        inner
+    } else {
+        "computed".to_owned()
     }
 }
 
@@ -88,6 +102,8 @@ mod tests {
             (unmarked.text.as_str(), unmarked.has_references),
             (expected, true)
         );
+        let mangled = unmark_json(r#"["$@{SECRET:KEY}", "$@{A B}"]"#, false);
+        assert_eq!(mangled.text, r#"["${secret:KEY}", "${computed}"]"#);
         let plain = unmark_json("\"${x}\"", false);
         assert_eq!(
             (plain.text.as_str(), plain.has_references),

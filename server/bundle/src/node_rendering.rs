@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use krakend_document::missing_protections;
 use krakend_template::{RenderOptions, Variable};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,7 +9,11 @@ use serde_json::Value;
 use crate::files::{FileSource, StoredSources};
 use crate::references::is_name;
 use crate::resolve::{MAX_TOLD, resolve_value};
-use crate::{FileRef, Flexible, KEY, Kind, Layout, Machine, Manifest, Reference, Resolved};
+use crate::template_record::require_protections;
+use crate::{
+    FileRef, Flexible, KEY, Kind, Layout, Machine, Manifest, Reference, Resolved,
+    is_secret_variable,
+};
 
 /// The part of a manifest that tells nodes to render the bundle's sources. Nodes of release 0.1 reject a manifest that has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,12 +85,7 @@ impl NodeRendering {
                 ))
             })?;
         let preview = serde_json::from_slice(preview).map_err(|error| error.to_string())?;
-        let lost = missing_protections(&preview, &document).into_iter().map(|protection| {
-            format!(
-                "this node's rendering lacks {protection}, which the version's preview has: set the template's variables on this node, or publish with the --var values that are meant"
-            )
-        });
-        refuse(lost.collect()).map_err(hide)?;
+        require_protections(&preview, &document).map_err(hide)?;
         let mut manifest = manifest.clone();
         manifest.variables.take_if(|_| !self.fills_references);
         let mut resolved = resolve_value(document, &manifest, machine).map_err(hide)?;
@@ -110,19 +108,25 @@ impl NodeRendering {
         let own = is_name(name).then(|| machine.value(&reference)).transpose();
         let own = own.map_err(|reason| format!("cannot read {name}: {reason}"))?;
         let default = manifest.variables.as_ref().and_then(|it| it.get(name));
+        let is_empty = machine.environment(name).is_some_and(|it| it.is_empty());
+        let is_required = self.required.contains(name);
         match (own.flatten(), default) {
             (Some(given), _) if given.is_secret => Ok(Variable::Secret(given.value)),
             (Some(given), _) => Ok(Variable::Plain(given.value)),
+            // An empty secret is more likely a failed lookup than a choice.
+            (None, _) if is_empty && !(is_required && is_secret_variable(name)) => {
+                Ok(Variable::Plain(String::new()))
+            }
             (None, Some(default)) => Ok(Variable::Plain(default.clone())),
-            (None, None) if self.required.contains(name) => Err(format!(
-                "the variable {name} is not set: add it to the node's environment, `variables` or `secrets_dir`, or publish with `--var {name}=` if it may be empty"
+            (None, None) if is_required => Err(format!(
+                "the variable {name} is not set: add it to the node's environment, `variables` or `secrets_dir`, or, if it may be empty, publish with --var {name}="
             )),
             (None, None) => Ok(Variable::Plain(String::new())),
         }
     }
 }
 
-fn refuse(mut reasons: Vec<String>) -> Result<(), String> {
+pub(crate) fn refuse(mut reasons: Vec<String>) -> Result<(), String> {
     reasons.truncate(MAX_TOLD);
     if reasons.is_empty() {
         Ok(())

@@ -18,6 +18,9 @@ use crate::markers::{marker, references_suffice, unmark_json, unmark_text};
 use crate::references::is_name;
 use crate::{Kind, Reference};
 
+/// Each costs one more rendering.
+const MAX_PROBED_VARIABLES: usize = 256;
+
 /// A template cannot be published.
 #[derive(Debug, thiserror::Error)]
 pub enum PreviewError {
@@ -122,6 +125,15 @@ impl<'p> Previewer<'p> {
         let computed =
             named.filter(|(name, used)| **used == VariableUse::Computed || !is_name(name));
         computed.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// See [`TemplateRecord::unquoted_variables`](crate::TemplateRecord::unquoted_variables).
+    pub fn unquoted(&self) -> BTreeSet<String> {
+        let names = self.uses.named.keys();
+        names
+            .filter(|name| !self.uses.quoted.contains(*name))
+            .cloned()
+            .collect()
     }
 
     /// Whether the publisher knows every variable that cannot become a reference.
@@ -246,14 +258,50 @@ impl<'p> Previewer<'p> {
                     .into_iter()
                     .any(shows)
         };
+        let mut required: BTreeSet<String> = read.iter().filter(is_required).cloned().collect();
+        if way == Unknown::UnsetPlaceholder {
+            let candidates = read.difference(&required).cloned().collect();
+            required.extend(self.transformed(candidates, &rendered.text, &options));
+        }
         Ok(Preview {
-            required_on_nodes: Some(read.iter().filter(is_required).cloned().collect()),
+            required_on_nodes: Some(required),
             deferred: read.into_iter().collect(),
             document,
             has_references: true,
             gaps: rendered.gaps,
             includes: rendered.includes,
         })
+    }
+
+    /// The `candidates` whose placeholder reaches `text` in a form that cannot be recognised, as after `b64enc` or `trunc`: the text
+    /// changes when the variable is empty instead.
+    fn transformed(
+        &self,
+        mut candidates: Vec<String>,
+        text: &str,
+        options: &RenderOptions,
+    ) -> Vec<String> {
+        let way = Unknown::UnsetPlaceholder;
+        let differs_without = |emptied: &[String]| {
+            let mut variables = |name: &str| {
+                if emptied.iter().any(|it| it == name) {
+                    Variable::Plain(String::new())
+                } else {
+                    self.variable(name, way, true)
+                }
+            };
+            let rendered = self.flexible.render(self.files, &mut variables, options);
+            !rendered.is_ok_and(|it| it.text == text)
+        };
+        candidates
+            .retain(|name| matches!(self.variable(name, way, true), Variable::Placeholder(_)));
+        // A template that prints the time or a random value differs from itself.
+        if candidates.is_empty() || !differs_without(&candidates) || differs_without(&[]) {
+            return Vec::new();
+        }
+        candidates.truncate(MAX_PROBED_VARIABLES);
+        candidates.retain(|name| differs_without(std::slice::from_ref(name)));
+        candidates
     }
 
     fn variable(&self, name: &str, way: Unknown, marks_printed: bool) -> Variable {

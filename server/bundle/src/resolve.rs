@@ -23,6 +23,11 @@ pub trait Machine {
     /// It has the value, and cannot read it.
     fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String>;
 
+    /// A variable of its environment, even an empty one, which [`Machine::value`] counts as unset.
+    fn environment(&self, _name: &str) -> Option<String> {
+        None
+    }
+
     /// Where the file is that the document calls `name`.
     fn path(&self, name: &str, file: &FileRef) -> String;
 }

@@ -14,11 +14,18 @@ struct Node<'n>(Variables<'n>);
 impl Machine for Node<'_> {
     fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
         assert!(!reference.name.contains('/'), "{}", reference.name);
-        let found = self.0.iter().find(|it| it.0 == reference.name);
+        let found = self
+            .0
+            .iter()
+            .find(|it| it.0 == reference.name && !it.1.is_empty());
         Ok(found.map(|(name, value)| Given {
             value: (*value).into(),
             is_secret: is_secret_variable(name),
         }))
+    }
+
+    fn environment(&self, name: &str) -> Option<String> {
+        Some(self.0.iter().find(|it| it.0 == name)?.1.to_owned())
     }
 
     fn path(&self, name: &str, _: &FileRef) -> String {
@@ -29,6 +36,7 @@ impl Machine for Node<'_> {
 struct Published {
     preview: Preview,
     manifest: Manifest,
+    record: TemplateRecord,
     sources: StoredSources,
 }
 
@@ -63,7 +71,12 @@ fn publish(main: &str, environment: Variables<'_>) -> Result<Published, PreviewE
             }),
         ..Manifest::default()
     };
+    let record = TemplateRecord {
+        unquoted_variables: previewer.unquoted(),
+        ..TemplateRecord::default()
+    };
     Ok(Published {
+        record,
         preview,
         manifest,
         sources,
@@ -75,7 +88,7 @@ impl Published {
         let (document, node) = (self.preview.document.as_bytes(), &Node(node));
         let resolved = match &self.manifest.render {
             Some(render) => render.render(document, &self.manifest, &self.sources, node)?,
-            None => resolve(document, &self.manifest, node)?,
+            None => self.record.resolve(document, &self.manifest, node)?,
         };
         Ok(serde_json::from_slice(&resolved.document).expect("JSON"))
     }
@@ -203,5 +216,70 @@ fn a_template_on_a_node_reads_no_file_outside_its_bundle() {
     );
     for file in ["/etc/hostname", "../../../../../etc/hostname"] {
         assert!(published.on(&[("FILE", file)]).is_err(), "{file}");
+    }
+}
+
+/// A configuration with one endpoint that has these namespaces.
+fn with_namespaces(namespaces: &str) -> String {
+    format!(r#"{{"endpoints": [{{"endpoint": "/a", "extra_config": {{ {namespaces} }} }}]}}"#)
+}
+
+#[test]
+fn references_give_what_krakend_renders_for_escapes_and_empty_values() {
+    let main = r#"{"raw": "{{ env "A" }}", "quoted": {{ env "B" | quote }}, "empty": "{{ env "C" }}{{ env "D" | default "d" }}"}"#;
+    let published = publish(main, &[]).expect("published");
+    assert_eq!(published.manifest.render, None);
+    let node = [("A", r"1\n2"), ("B", r"1\n2"), ("C", ""), ("D", "")];
+    let expected = json!({"raw": "1\n2", "quoted": r"1\n2", "empty": "d"});
+    assert_eq!(published.on(&node), Ok(expected));
+}
+
+#[test]
+fn an_empty_variable_on_a_node_wins_over_the_publishers_value() {
+    let main = r#"{"open": {{ if env "OPEN" }}true{{ else }}false{{ end }}}"#;
+    let published = publish(main, &[("OPEN", "1")]).expect("published");
+    assert_eq!(published.on(&[]), Ok(json!({"open": true})));
+    assert_eq!(published.on(&[("OPEN", "")]), Ok(json!({"open": false})));
+}
+
+#[test]
+fn a_value_that_turns_a_protection_off_is_refused_unless_it_is_the_default() {
+    let limit = |rate: &str| {
+        with_namespaces(&format!(
+            r#""qos/ratelimit/router": {{"max_rate": {rate} }}"#
+        ))
+    };
+    let published = publish(&limit(r#"{{ env "RATE" }}"#), &[]).expect("published");
+    assert!(published.on(&[("RATE", "5")]).is_ok());
+    let refusal = published.on(&[("RATE", "0")]).expect_err("refused");
+    assert!(refusal.contains("lacks \"max_rate\""), "{refusal}");
+    let optional = publish(&limit(r#"{{ env "RATE" | default 0 }}"#), &[]).expect("published");
+    assert!(optional.on(&[]).is_ok());
+}
+
+#[test]
+fn a_variable_is_required_however_it_is_transformed_unless_it_has_a_default() {
+    for (action, is_required) in [
+        (r#"env "X" | splitList "," | compact | toJson"#, true),
+        (r#"env "X" | b64enc | quote"#, true),
+        (r#"env "X" | lower | quote"#, true),
+        (r#"env "X" | lower | default "a" | quote"#, false),
+        (r#"eq (env "X" | lower) "on""#, false),
+    ] {
+        let published = publish(&format!(r#"{{"a": {{{{ {action} }}}} }}"#), &[]).expect(action);
+        assert_eq!(published.on(&[]).is_err(), is_required, "{action}");
+    }
+}
+
+#[test]
+fn a_publishers_password_stays_out_of_the_version_under_its_short_names() {
+    for name in ["DB_PASS", "db_pwd", "GITHUB_PAT", "SENTRY_DSN"] {
+        let main = format!(r#"{{"a": "{{{{ env "{name}" | trim }}}}"}}"#);
+        let published = publish(&main, &[(name, "hunter2")]).expect(name);
+        assert_eq!(
+            published.manifest.variables,
+            Some(BTreeMap::new()),
+            "{name}"
+        );
     }
 }

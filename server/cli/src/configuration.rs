@@ -422,7 +422,10 @@ async fn export(
     let document = client.ask(ask).await.map_err(with_show)?;
     let flags = match dir {
         Some(dir) => source::export(client, fleet, &document, dir).await?,
-        None => write_to(file, &document).map(|()| String::new())?,
+        None => {
+            source::require_standalone(&document)?;
+            write_to(file, &document).map(|()| String::new())?
+        }
     };
     // Beside the document, which is byte for byte what was published.
     tell!(

@@ -1,7 +1,10 @@
 //! Rewrites the text of a configuration file to syntax version 4, keeping its layout and comments where possible.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
+use crate::tree::member;
 use crate::{
     ALIASES, Format, FormatError, Note, Syntax, Target, TranslateError, Translation, translate,
 };
@@ -24,7 +27,7 @@ pub enum MigrateError {
         "its \"version\" is neither 3 nor 4; KrakenD's own migration tool rewrites versions 1 and 2"
     )]
     UnknownVersion,
-    #[error("these edits cannot be made without rewriting the whole file; make them by hand:\n{0}")]
+    #[error("these edits cannot be made safely in the text; make them by hand:\n{0}")]
     NeedsManualEdit(String),
 }
 
@@ -39,7 +42,7 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
         .trim_start()
         .starts_with('"');
     let mut document = match parse(text) {
-        Ok(document) if crate::tree::member(&document, "version").is_some() => document,
+        Ok(document) if is_configuration(&document) => document,
         Err(error) if !text.contains("{{") && !is_partial => return Err(error.into()),
         _ => return migrate_fragment(text, loads_plugins),
     };
@@ -73,6 +76,22 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
     Ok(Migration { text, translation })
 }
 
+/// A settings file may have a `version` too, but has its namespaces where no configuration does.
+fn is_configuration(document: &Value) -> bool {
+    fn has_stray_name(value: &Value, is_extra_config: bool) -> bool {
+        match value {
+            Value::Array(items) => items.iter().any(|it| has_stray_name(it, false)),
+            Value::Object(_) if is_extra_config => false,
+            Value::Object(members) => members.iter().any(|(key, member)| {
+                ALIASES.iter().any(|alias| alias.1 == key)
+                    || has_stray_name(member, key.eq_ignore_ascii_case("extra_config"))
+            }),
+            _ => false,
+        }
+    }
+    member(document, "version").is_some() && !has_stray_name(document, false)
+}
+
 /// Only JSON is rewritten as a whole: YAML and TOML would lose their comments.
 fn rewrite(
     document: &Value,
@@ -94,11 +113,26 @@ fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, Migrat
     };
     let mut translation = Translation::default();
     let mut renamed = rename_namespaces(text);
+    let mut collisions = Vec::new();
     for (short, long) in ALIASES {
-        for offset in key_offsets(text, long) {
+        let shorts = name_offsets(text, short);
+        for offset in name_offsets(text, long) {
+            let parent = enclosing_braces(text, offset).pop();
+            if shorts
+                .iter()
+                .any(|it| enclosing_braces(text, *it).pop() == parent)
+            {
+                let message = format!(
+                    "{long:?} stands beside {short:?}, which KrakenD 2 prefers; remove one"
+                );
+                collisions.push(note_at(text, offset, message).to_string());
+            }
             let message = format!("renamed {long:?} to {short:?}");
             translation.changes.push(note_at(text, offset, message));
         }
+    }
+    if !collisions.is_empty() {
+        return Err(MigrateError::NeedsManualEdit(collisions.join("\n")));
     }
     let plugins = renamed.match_indices("\"plugin/");
     let obstacles = plugins.filter(|_| !loads_plugins).map(|(offset, _)| {
@@ -109,7 +143,16 @@ fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, Migrat
     if !obstacles.is_empty() {
         return Err(TranslateError { obstacles }.into());
     }
-    if let Some(&offset) = version_digits(&renamed).first() {
+    // Deeper ones are data. Outside of braces it is a root key in YAML and TOML, if it starts its line.
+    let is_root = |offset: &usize| match enclosing_braces(&renamed, *offset)[..] {
+        [] => renamed[..*offset].rsplit('\n').next().is_some_and(|line| {
+            line.trim_start_matches('\u{feff}')
+                .starts_with(['v', '"', '\''])
+        }),
+        [brace] => !renamed[..brace].trim_end().ends_with([':', '=']),
+        _ => false,
+    };
+    if let Some(offset) = version_digits(&renamed).into_iter().find(is_root) {
         let message = "changed \"version\" from 3 to 4".to_owned();
         translation.changes.push(note_at(&renamed, offset, message));
         renamed = with_version_4(&renamed, offset);
@@ -129,16 +172,47 @@ fn key_offsets(text: &str, name: &str) -> Vec<usize> {
     let continues = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
     let offsets = text.match_indices(name).map(|(offset, _)| offset);
     let is_whole = |offset: &usize| {
-        !text[..*offset].ends_with(continues) && !text[offset + name.len()..].starts_with(continues)
+        let rest = &text[offset + name.len()..];
+        !text[..*offset].ends_with(continues)
+            && !rest.starts_with(continues)
+            && !rest.starts_with("\\/")
     };
     offsets.filter(is_whole).collect()
+}
+
+/// A name as it is, and as encoders that escape slashes write it.
+fn spellings(name: &str) -> [String; 2] {
+    [name.to_owned(), name.replace('/', "\\/")]
+}
+
+fn name_offsets(text: &str, name: &str) -> BTreeSet<usize> {
+    let spellings = spellings(name);
+    spellings
+        .iter()
+        .flat_map(|it| key_offsets(text, it))
+        .collect()
+}
+
+/// The offsets of the braces that are open at `offset`, outermost first. Those of actions and of strings are balanced in practice.
+fn enclosing_braces(text: &str, offset: usize) -> Vec<usize> {
+    let mut open = Vec::new();
+    for (index, brace) in text[..offset].match_indices(['{', '}']) {
+        if brace == "{" {
+            open.push(index);
+        } else {
+            open.pop();
+        }
+    }
+    open
 }
 
 fn rename_namespaces(text: &str) -> String {
     let mut renamed = text.to_owned();
     for (short, long) in ALIASES {
-        for offset in key_offsets(&renamed, long).into_iter().rev() {
-            renamed.replace_range(offset..offset + long.len(), short);
+        for long in spellings(long) {
+            for offset in key_offsets(&renamed, &long).into_iter().rev() {
+                renamed.replace_range(offset..offset + long.len(), short);
+            }
         }
     }
     renamed
@@ -209,6 +283,27 @@ mod tests {
         let migrated = migrate(&text, Format::Json, false).expect("JSON").text;
         assert!(migrated.contains("\"a\"") && !migrated.contains("\"b\""));
         let manual = migrate(&text, Format::Yaml, false);
+        assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
+    }
+
+    #[test]
+    fn settings_and_partials_get_every_name_and_keep_their_data() {
+        let escaped = LONG.replace('/', "\\/");
+        for (before, after) in [
+            (
+                format!(r#"{{"version": 3, "auth": {{"{LONG}": {{}}}}}}"#),
+                r#"{"version": 4, "auth": {"modifier/lua-backend": {}}}"#,
+            ),
+            (
+                format!(r#""{escaped}": {{"version": 3}}, "data": {{"a": {{"version": 3}}}}"#),
+                r#""modifier/lua-backend": {"version": 3}, "data": {"a": {"version": 3}}"#,
+            ),
+        ] {
+            let migration = migrate(&before, Format::Json, false).expect("migrated");
+            assert_eq!(migration.text, after);
+        }
+        let both = format!(r#"{{"modifier/lua-backend": {{{{ .a }}}}, "{LONG}": {{}}}}"#);
+        let manual = migrate(&both, Format::Json, false);
         assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
     }
 

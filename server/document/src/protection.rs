@@ -1,6 +1,6 @@
 //! Finds the protections that one rendering of a template has and another lacks.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
@@ -22,7 +22,8 @@ const RESTRICTING_OPTIONS: [&str; 6] = [
 
 /// Describes each protection of `preview` that `rendering` lacks, such as `"auth/validator" of endpoint GET /admin`.
 ///
-/// A `${…}` in one of the preview's paths matches any text. An endpoint that the rendering does not have needs no protection.
+/// A `${…}` in one of the preview's paths matches any text. An endpoint that the rendering does not have needs no protection,
+/// unless it seems to have moved to another path.
 pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
     let mut missing = Vec::new();
     compare("the service", preview, rendering, &mut missing);
@@ -36,15 +37,51 @@ pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
             literal.insert(route, endpoint);
         }
     }
+    let mut paired = HashSet::new();
+    let mut added = Vec::new();
     for rendered in objects(rendering, "endpoints") {
         let route = route(rendered);
         let by_pattern = || patterns.iter().find(|it| matches(&it.0, &route));
-        let previewed = literal.get(&route).or_else(|| Some(&by_pattern()?.1));
-        if let Some(previewed) = previewed {
+        match literal.get(&route).or_else(|| Some(&by_pattern()?.1)) {
+            Some(previewed) => {
+                paired.insert(std::ptr::from_ref(*previewed));
+                compare_endpoint(&route, previewed, rendered, &mut missing);
+            }
+            None => added.push((route, rendered)),
+        }
+    }
+    let removed = objects(preview, "endpoints").iter();
+    let removed: Vec<&Value> = removed
+        .filter(|it| !paired.contains(&std::ptr::from_ref(*it)))
+        .collect();
+    for (route, rendered) in added {
+        let origins = removed.iter().map(|it| (similarity(it, rendered), it));
+        if let Some((1.., previewed)) = origins.max_by_key(|it| it.0) {
             compare_endpoint(&route, previewed, rendered, &mut missing);
         }
     }
     missing
+}
+
+/// How much two endpoints with different paths look like one that has moved; 0 for not at all.
+fn similarity(preview: &Value, rendering: &Value) -> usize {
+    let (previewed, rendered) = (route(preview), route(rendering));
+    if previewed.split(' ').next() != rendered.split(' ').next() {
+        return 0;
+    }
+    let segments = previewed.rsplit('/').zip(rendered.rsplit('/'));
+    let common_segments = segments.take_while(|it| matches(it.0, it.1)).count();
+    let backends = objects(preview, "backend")
+        .first()
+        .zip(objects(rendering, "backend").first());
+    let has_same_backend =
+        backends.is_some_and(|it| matches(text(it.0, "url_pattern"), text(it.1, "url_pattern")));
+    // A common end alone, such as `/{id}`, says too little.
+    if has_same_backend {
+        1 + common_segments
+    } else {
+        common_segments.saturating_sub(1)
+    }
 }
 
 fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
@@ -173,9 +210,19 @@ mod tests {
     }
 
     #[test]
+    fn an_endpoint_that_moved_keeps_its_protections() {
+        let preview = service("/v1/admin", json!({"auth/validator": {"alg": "RS256"}}));
+        assert_eq!(
+            missing_protections(&preview, &service("/v2/admin", json!({}))),
+            ["\"auth/validator\" of endpoint GET /v2/admin"]
+        );
+    }
+
+    #[test]
     fn other_endpoints_and_added_protections_are_no_loss() {
         let protected = service("/admin", json!({"auth/validator": {"alg": "RS256"}}));
-        let elsewhere = service("/administration", json!({}));
+        let mut elsewhere = service("/administration", json!({}));
+        elsewhere["endpoints"][0]["backend"][0]["url_pattern"] = json!("/other");
         assert!(missing_protections(&protected, &elsewhere).is_empty());
         let cached = service("/admin", json!({"security/cors": {"allow_origins": ["*"]}}));
         assert!(missing_protections(&cached, &protected).is_empty());

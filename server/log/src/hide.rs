@@ -12,11 +12,12 @@ const MAX_KNOWN: usize = 2_000;
 /// Each with what stands for it, the oldest first.
 static KNOWN: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
-/// From here on `instead` is written wherever `secret` would be, also where it is escaped as in JSON.
+/// From here on `instead` is written wherever `secret` would be, also where it is escaped as in JSON or in a URL.
 pub fn hide(secret: &str, instead: &str) {
     let quoted = format!("{secret:?}");
+    let in_query = secret.replace(' ', "+");
     let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
-    for form in [secret, &quoted[1..quoted.len() - 1]] {
+    for form in [secret, &quoted[1..quoted.len() - 1], &in_query] {
         if secret.len() >= SHORTEST {
             known.retain(|it| it.0 != form);
             known.push((form.into(), instead.into()));
@@ -29,13 +30,50 @@ pub fn hide(secret: &str, instead: &str) {
 /// The text without them.
 pub fn hidden(text: &str) -> Cow<'_, str> {
     let known = KNOWN.read().unwrap_or_else(PoisonError::into_inner);
-    let mut found: Vec<_> = known.iter().filter(|it| text.contains(&it.0)).collect();
+    let decoded = text.contains('%').then(|| percent_decoded(text).0);
+    let decoded = String::from_utf8_lossy(decoded.as_deref().unwrap_or_default());
+    let is_found = |secret: &str| text.contains(secret) || decoded.contains(secret);
+    let mut found: Vec<_> = known.iter().filter(|it| is_found(&it.0)).collect();
     // One may be a part of another.
     found.sort_by_key(|it| std::cmp::Reverse(it.0.len()));
     let found = found.into_iter();
     found.fold(text.into(), |text, (secret, instead)| {
-        text.replace(secret, instead).into()
+        let pieces = text.split(secret.as_str());
+        let pieces: Vec<_> = pieces
+            .map(|it| replace_encoded(it, secret, instead))
+            .collect();
+        pieces.join(instead).into()
     })
+}
+
+/// The bytes that `text` stands for, and the offset in `text` of each and of the end.
+fn percent_decoded(text: &str) -> (Vec<u8>, Vec<usize>) {
+    let (mut bytes, mut offsets, mut offset) = (Vec::new(), Vec::new(), 0);
+    while let Some(&byte) = text.as_bytes().get(offset) {
+        let digits = text.get(offset + 1..offset + 3).filter(|_| byte == b'%');
+        let escaped = digits.and_then(|it| u8::from_str_radix(it, 16).ok());
+        bytes.push(escaped.unwrap_or(byte));
+        offsets.push(offset);
+        offset += if escaped.is_some() { 3 } else { 1 };
+    }
+    offsets.push(offset);
+    (bytes, offsets)
+}
+
+/// Replaces `secret` whichever of its bytes are percent-encoded; paths and queries encode different ones.
+fn replace_encoded(text: &str, secret: &str, instead: &str) -> String {
+    let (bytes, offsets) = percent_decoded(text);
+    let (mut result, mut index) = (Vec::new(), 0);
+    while index < bytes.len() {
+        if bytes[index..].starts_with(secret.as_bytes()) {
+            result.extend(instead.as_bytes());
+            index += secret.len();
+        } else {
+            result.extend(&text.as_bytes()[offsets[index]..offsets[index + 1]]);
+            index += 1;
+        }
+    }
+    String::from_utf8_lossy(&result).into_owned()
 }
 
 /// Standard error without them. Each line comes in one write.
@@ -64,6 +102,11 @@ mod tests {
         assert_eq!(
             hidden(r#"on tr0ub"4dor "tr0ub\"4dor" tr0ub"#),
             r#"on ${secret:B} "${secret:B}" ${secret:A}"#
+        );
+        hide("p@ss ^grün", "${secret:D}");
+        assert_eq!(
+            hidden("100% é /p@ss%20%5Egr%C3%BCn?k=p%40ss+%5egr%c3%bcn&x=%2"),
+            "100% é /${secret:D}?k=${secret:D}&x=%2"
         );
     }
 }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use krakend_bundle::files::StoredSources;
 use krakend_bundle::{
     FileRef, Given, Kind, Layout, Machine, Manifest, NodeRendering, Reference, Resolved, Spec,
-    is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
+    TemplateRecord, is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
 };
+use krakend_gateway::Finding;
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
 
@@ -16,7 +17,7 @@ use crate::applier::download::{self, DownloadError};
 use crate::orders::Wanted;
 use crate::runtime::Refusal;
 use crate::settings::Settings;
-use crate::{conceal, disk, flexible};
+use crate::{conceal, disk, flexible, ineffective};
 
 const MAX_VALUE_BYTES: u64 = 1 << 20;
 
@@ -37,6 +38,8 @@ pub struct Ready {
     flexible: Option<Arc<flexible::Output>>,
     /// Of a bundle.
     resolved: Option<Arc<Resolved>>,
+    /// Protections that this node's values leave without effect, and that the publisher has not accepted.
+    ineffective: Arc<[Finding]>,
 }
 
 impl Ready {
@@ -45,6 +48,16 @@ impl Ready {
             (Some(resolved), _) => &resolved.document,
             (None, Some(output)) => output.text.as_bytes(),
             (None, None) => &self.published,
+        }
+    }
+
+    /// Refuses ineffective protections that the `served` version does not have.
+    pub fn require_protection(&self, served: Option<&Self>) -> Result<(), Refusal> {
+        let served = served.map(|it| &it.ineffective[..]).unwrap_or_default();
+        let is_new = |finding: &&Finding| served.iter().all(|it| it.subject != finding.subject);
+        match ineffective::describe(self.ineffective.iter().filter(is_new)) {
+            text if text.is_empty() => Ok(()),
+            text => Err(refusal(text)),
         }
     }
 
@@ -132,6 +145,7 @@ impl Bundles {
     /// Fills the document in with the values as they are at this moment.
     pub fn ready(&self, document: &Arc<Vec<u8>>) -> Result<Ready, Refusal> {
         let manifest = Manifest::of(document).map_err(refusal)?;
+        let record = manifest.as_ref().and_then(|it| self.template_record(it));
         // The text of a rendered template is final, as it is for KrakenD.
         let is_rendered = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
         let mut ready = Ready {
@@ -142,20 +156,43 @@ impl Bundles {
                 self.render_plain(document)?
             },
             resolved: None,
+            ineffective: Arc::default(),
         };
-        let Some(manifest) = manifest else {
-            return Ok(ready);
-        };
-        // Without its script or its keys a gateway may start, and let everybody in.
-        for (name, file) in &manifest.files {
-            self.require(name, file)?;
+        if let Some(manifest) = &manifest {
+            // Without its script or its keys a gateway may start, and let everybody in.
+            for (name, file) in &manifest.files {
+                self.require(name, file)?;
+            }
+            let resolved = match (&manifest.render, &record) {
+                (Some(rendering), _) => self.render_sources(document, manifest, rendering)?,
+                (None, Some(record)) if manifest.variables.is_some() => {
+                    let resolved = disk::aside(|| record.resolve(document, manifest, self));
+                    hide_secrets(resolved.map_err(refusal)?, manifest)
+                }
+                (None, _) => self.fill(ready.document(), manifest)?,
+            };
+            ready.resolved = Some(Arc::new(resolved));
         }
-        let resolved = match &manifest.render {
-            Some(rendering) => self.render_sources(document, &manifest, rendering)?,
-            None => self.fill(ready.document(), &manifest)?,
-        };
-        ready.resolved = Some(Arc::new(resolved));
+        if ready.flexible.is_some() || manifest.is_some_and(|it| it.variables.is_some()) {
+            let found = disk::aside(|| ineffective::protections(document, ready.document()));
+            for line in ineffective::describe(&found).lines() {
+                tracing::error!("NOT PROTECTED: {line}");
+            }
+            if !record.as_ref().is_some_and(|it| it.allow_warnings) {
+                ready.ineffective = found.into();
+            }
+        }
+        // Versions without a record may have been served before this check existed, so only rollouts refuse them.
+        if record.is_some() {
+            ready.require_protection(None)?;
+        }
         Ok(ready)
+    }
+
+    /// `None` for a version that is no template, and for one that release 0.1 published or fetched.
+    fn template_record(&self, manifest: &Manifest) -> Option<TemplateRecord> {
+        let file = manifest.sources.get(TemplateRecord::FILE)?;
+        serde_json::from_slice(&self.read(TemplateRecord::FILE, file)?).ok()
     }
 
     fn require(&self, name: &str, file: &FileRef) -> Result<Vec<u8>, Refusal> {
@@ -282,13 +319,17 @@ impl Machine for Bundles {
                 value,
             }));
         }
-        let value = std::env::var(name)
-            .ok()
-            .filter(|it| !it.is_empty() && !is_reserved_variable(name));
+        let value = self.environment(name).filter(|it| !it.is_empty());
         Ok(value.map(|value| Given {
             is_secret: (is_secret || is_secret_variable(name)) && !is_trivial_value(&value),
             value,
         }))
+    }
+
+    fn environment(&self, name: &str) -> Option<String> {
+        std::env::var(name)
+            .ok()
+            .filter(|_| !is_reserved_variable(name))
     }
 
     fn path(&self, name: &str, file: &FileRef) -> String {

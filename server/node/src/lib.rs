@@ -20,6 +20,7 @@ pub mod desk;
 mod disk;
 pub mod enroll;
 mod flexible;
+mod ineffective;
 pub mod join_token;
 pub mod lease;
 mod listen;

@@ -364,6 +364,8 @@ async fn start_gateway(
     options.krakend_path.clone_from(&settings.krakend_bin);
     options.revocations = Some(store.path("revoked-tokens"));
     options.drain_timeout = settings.shutdown_grace;
+    // Without seeds, the node exits if its file does not come to serve.
+    options.queues_until_configured = local.is_some() && settings.seeds.is_empty();
     if settings.listen.is_none() {
         options.moves = Moves::Everything;
     }
@@ -377,7 +379,7 @@ async fn serve_local(
 ) -> anyhow::Result<()> {
     let Some(document) = local else {
         tracing::warn!(
-            "there is no configuration yet: the gateway answers 503 until the fleet has a version"
+            "there is no configuration yet: the gateway answers 503 until the fleet has a version that this node can serve"
         );
         return Ok(());
     };

@@ -131,9 +131,14 @@ impl<'a> Context<'a> {
         Ok(text.unwrap_or_default())
     }
 
-    /// Whether the value is a placeholder that counts as the empty string.
+    /// Whether the value is a placeholder that counts as the empty string, also after `upper` or `lower`.
     pub fn is_empty_placeholder(&self, value: &Value) -> bool {
-        matches!(value, Value::String(text) if self.placeholders.contains(&**text))
+        let is_same = |text: &str| {
+            self.placeholders
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(text))
+        };
+        matches!(value, Value::String(text) if is_same(text))
     }
 
     pub fn is_true(&self, value: &Value) -> bool {

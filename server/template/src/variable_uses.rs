@@ -2,7 +2,7 @@
 //!
 //! The value of a variable that is only printed can be substituted after rendering.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gotmpl::parse::{Expr, ListNode, Node, Number, PipeNode};
 
@@ -12,6 +12,8 @@ use crate::parse::Definitions;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VariableUses {
     pub named: BTreeMap<String, VariableUse>,
+    /// The variables that some action prints through `quote` or `toJson`.
+    pub quoted: BTreeSet<String>,
     /// Whether a template calls `expandenv`, or `env` with anything but a string literal.
     pub has_computed_names: bool,
 }
@@ -31,6 +33,7 @@ pub enum VariableUse {
 struct Lookup<'a> {
     name: &'a str,
     default: Option<String>,
+    is_quoted: bool,
 }
 
 /// The operands of each command of a pipeline.
@@ -57,7 +60,12 @@ impl VariableUses {
             match node {
                 Node::List(list) => self.visit_list(list),
                 Node::Action(action) => match printed_lookup(&action.pipe) {
-                    Some(Lookup { name, default }) => {
+                    Some(Lookup {
+                        name,
+                        default,
+                        is_quoted,
+                    }) => {
+                        self.quoted.extend(is_quoted.then(|| name.to_owned()));
                         self.record(name, VariableUse::Printed { default });
                     }
                     None => self.visit_pipeline(&action.pipe),
@@ -116,7 +124,8 @@ fn printed_lookup(pipeline: &PipeNode) -> Option<Lookup<'_>> {
         return None;
     }
     let mut stages = stages(pipeline);
-    stages.pop_if(|last| matches!(last, [only] if is_function(only, &["quote", "toJson"])));
+    let quoting =
+        stages.pop_if(|last| matches!(last, [only] if is_function(only, &["quote", "toJson"])));
     let (name, default) = match &stages[..] {
         [[function, default, Expr::Pipe(_, given)]] if is_function(function, &["default"]) => {
             (literal_name(&self::stages(given))?, Some(default))
@@ -130,7 +139,11 @@ fn printed_lookup(pipeline: &PipeNode) -> Option<Lookup<'_>> {
         Some(literal) => Some(default_text(literal)?),
         None => None,
     };
-    Some(Lookup { name, default })
+    Some(Lookup {
+        name,
+        default,
+        is_quoted: quoting.is_some(),
+    })
 }
 
 /// The variable's name, if the stages are exactly `env "X"` or `"X" | env`.

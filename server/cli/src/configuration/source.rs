@@ -430,6 +430,21 @@ fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, Fil
     specs.collect()
 }
 
+/// Refuses to export a preview alone: a gateway would serve it without the branches that only nodes take.
+pub fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
+    let manifest = Manifest::of(document).ok().flatten().unwrap_or_default();
+    ensure!(
+        manifest.render.is_none(),
+        "each node renders this version's template, so its document is only a preview and may lack protections: export the template with --dir DIR, or read the preview with `config show`"
+    );
+    if manifest.variables.is_some() || !manifest.files.is_empty() {
+        tell!(
+            "this document has references or files that only nodes fill in; --dir DIR exports its files and template"
+        );
+    }
+    Ok(())
+}
+
 /// Writes a version as the directory that it could be published from. The flags which that takes.
 pub async fn export(
     client: &ApiClient,

@@ -11,8 +11,8 @@ use anyhow::Context;
 use krakend_api as api;
 use krakend_bundle::files::{FileSource, PublishedDirectory, join, stored_name};
 use krakend_bundle::{
-    Flexible, FlexibleError, Layout, NodeRendering, Preview, PreviewError, Previewer, has_secret,
-    preview_digest,
+    Flexible, FlexibleError, Layout, NodeRendering, Preview, PreviewError, Previewer,
+    TemplateRecord, has_secret, preview_digest,
 };
 use krakend_document::Format;
 
@@ -96,10 +96,13 @@ impl TemplateRequest<'_> {
             sources.insert(stored(path)?, text.clone());
         }
         notes.extend(self.describe(&preview, &previewer));
-        sources.insert(
-            Layout::FILE.into(),
-            format!("{:#}\n", serde_json::to_value(flexible.layout())?),
-        );
+        let record = TemplateRecord {
+            layout: flexible.layout().clone(),
+            allow_warnings: self.allows_gaps,
+            unquoted_variables: previewer.unquoted(),
+        };
+        let record = format!("{:#}\n", serde_json::to_value(record)?);
+        sources.insert(TemplateRecord::FILE.into(), record);
         let render = match preview.required_on_nodes {
             None => None,
             Some(required) => Some(NodeRendering {
@@ -207,6 +210,7 @@ impl TemplateRequest<'_> {
                 self.main
             ));
             notes.extend(known.map(|(name, value)| {
+                let value = krakend_redact::without_secrets(value);
                 format!("the preview, and nodes without their own {name}, use {name}={value}")
             }));
         } else {

@@ -27,6 +27,8 @@ pub fn read(
     let extra = extra::read_inner(walk, object, Level::Backend);
     if endpoint.output_encoding == OutputEncoding::NoOp {
         response_filters::check_no_op_backend(walk, object);
+    } else {
+        response_filters::check_precedence(walk, object);
     }
     let discovery = read_discovery(walk, object, inherited);
     let method = object.text("method");

@@ -25,6 +25,35 @@ pub fn check_no_op_backend(walk: &mut Walk, backend: &Object<'_>) {
     check_expressions(walk, backend);
 }
 
+/// Checks that a backend's filters do not replace each other: a flatmap replaces `allow` and `deny`, and `allow` replaces `deny`.
+pub fn check_precedence(walk: &mut Walk, backend: &Object<'_>) {
+    let (allowed, denied) = (backend.strings("allow"), backend.strings("deny"));
+    let options = namespace(backend, proxy::NAMESPACE);
+    if options.is_some_and(|it| proxy_flatmap::Flatmap::of(it.1).is_some()) {
+        for (filter, fields) in [("allow", allowed), ("deny", denied)] {
+            if fields.iter().any(|field| !field.is_empty()) {
+                let message = format!(
+                    "{filter:?} filters nothing beside a flatmap_filter; remove the fields with its \"del\" operation"
+                );
+                walk.unprotected(CODE, backend.to(filter), &message);
+            }
+        }
+        return;
+    }
+    let contains = |outer: &str, inner: &str| format!("{inner}.").starts_with(&format!("{outer}."));
+    let is_allowed = |field: &&String| {
+        allowed
+            .iter()
+            .any(|it| contains(it, field) || contains(field, it))
+    };
+    if let Some(field) = denied.iter().find(is_allowed) {
+        let message = format!(
+            "\"deny\" is ignored beside \"allow\", so {field:?} is passed on; list only the wanted fields in \"allow\""
+        );
+        walk.unprotected(CODE, backend.to("deny"), &message);
+    }
+}
+
 /// Checks the endpoint's own filters, once its backends are read.
 pub fn check_endpoint(walk: &mut Walk, object: &Object<'_>, endpoint: &Endpoint) {
     let regular = endpoint

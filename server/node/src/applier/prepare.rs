@@ -53,6 +53,7 @@ impl Applier {
         let number = wanted.number;
         let trying = async {
             let ready = self.bundles.ready(&document)?;
+            ready.require_protection(self.served_document().as_ref())?;
             let specs = self.bundles.specs(&document)?;
             self.runtime.rehearse(engine, ready.document()).await?;
             self.runtime

@@ -68,6 +68,8 @@ pub struct RuntimeOptions {
     pub drain_timeout: Duration,
     /// Connections held open at once; more wait in the kernel's queue.
     pub max_connections: usize,
+    /// Whether connections wait in the kernel's queue for the first configuration, instead of getting 503.
+    pub queues_until_configured: bool,
 }
 
 impl RuntimeOptions {
@@ -88,6 +90,7 @@ impl RuntimeOptions {
             krakend_health_timeout: Duration::from_secs(15),
             drain_timeout: Duration::from_secs(30),
             max_connections: 10_000,
+            queues_until_configured: false,
         }
     }
 }

@@ -31,7 +31,9 @@ pub(super) struct PublicPort<H> {
 
 struct Serving {
     address: SocketAddr,
-    /// Gone after the end.
+    /// Bound, and not yet accepting; see [`RuntimeOptions::queues_until_configured`].
+    queueing: Option<TcpListener>,
+    /// Absent while queueing, and after the end.
     server: Option<Server>,
 }
 
@@ -52,12 +54,18 @@ impl<H: Handler> PublicPort<H> {
         };
         let listener = listen(options.listen).map_err(|error| failed(source_of(error)))?;
         let connections = options.max_connections;
-        let server = Server::start(listener, handler.clone(), Port::default(), connections);
-        let server = server.map_err(failed)?;
-        let serving = Serving {
-            address: server.local_addr(),
-            server: Some(server),
+        let mut serving = Serving {
+            address: listener.local_addr().map_err(failed)?,
+            queueing: Some(listener),
+            server: None,
         };
+        if let Some(listener) = serving
+            .queueing
+            .take_if(|_| !options.queues_until_configured)
+        {
+            let server = Server::start(listener, handler.clone(), Port::default(), connections);
+            serving.server = Some(server.map_err(failed)?);
+        }
         Ok(Self {
             handler,
             moves: options.moves,
@@ -104,13 +112,19 @@ impl<H: Handler> PublicPort<H> {
         let alone = self.changing.clone().lock_owned().await;
         let port = load(document)?;
         let serving = self.serving();
-        let server = serving.server.as_ref().ok_or(ApplyError::Stopping)?;
+        if serving.server.is_none() && serving.queueing.is_none() {
+            return Err(ApplyError::Stopping);
+        }
+        let listen_also = |address| match &serving.server {
+            Some(server) => server.listen_also(address),
+            None => listen(address),
+        };
         let wanted = self
             .moves
             .address(serving.address, address_of(Some(document)));
         let listener = match wanted == serving.address {
             true => None,
-            false => Some(server.listen_also(wanted).map_err(|error| Refusal {
+            false => Some(listen_also(wanted).map_err(|error| Refusal {
                 text: format!(
                     "{error}. Until then the gateway stays at {}",
                     serving.address
@@ -127,11 +141,14 @@ impl<H: Handler> PublicPort<H> {
     /// Serves the port as the configuration wants it. Requests on an address that is given up end first.
     pub(super) fn take(&self, ready: Ready) {
         let mut serving = self.serving();
-        let Some(server) = &serving.server else {
+        let queueing = serving.queueing.take();
+        if serving.server.is_none() && queueing.is_none() {
             return;
-        };
-        let Some(listener) = ready.listener else {
-            server.set_port(ready.port);
+        }
+        let Some(listener) = ready.listener.or(queueing) else {
+            if let Some(server) = &serving.server {
+                server.set_port(ready.port);
+            }
             return;
         };
         let handler = self.handler.clone();
@@ -143,8 +160,8 @@ impl<H: Handler> PublicPort<H> {
             }
         };
         let before = std::mem::replace(&mut serving.address, server.local_addr());
-        tracing::info!(target: "gateway", "the gateway serves at {}, as configured; draining open requests at {before}", serving.address);
         if let Some(old) = serving.server.replace(server) {
+            tracing::info!(target: "gateway", "the gateway serves at {}, as configured; draining open requests at {before}", serving.address);
             let grace = self.drain_timeout;
             self.leaving
                 .spawn(async move { say(old.shutdown(grace).await.unfinished) });
@@ -162,6 +179,7 @@ impl<H: Handler> PublicPort<H> {
 
     /// Stops accepting, ends what is open, at the latest after `grace`.
     pub(super) async fn close(&self, grace: Duration) {
+        self.serving().queueing = None;
         let server = self.serving().server.take();
         self.leaving.close();
         let closing = async {

@@ -40,7 +40,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let items = call
             .items(0)?
             .iter()
-            .filter(|item| call.context.is_true(item));
+            // A placeholder stays, so that a preview shows where the variable's items go.
+            .filter(|item| !item.is_empty());
         Ok(Value::list(items.cloned().collect()))
     }),
     Function::new("uniq mustUniq", &[Any], uniq),

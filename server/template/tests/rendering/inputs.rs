@@ -33,7 +33,7 @@ fn a_placeholder_counts_as_empty_only_with_the_option() {
         ("coalesce $p 1", PLACEHOLDER, "1"),
         ("all 1 $p", "true", "false"),
         ("any 0 $p", "true", "false"),
-        ("list $p | compact | len", "1", "0"),
+        ("list $p | compact | len", "1", "1"),
         ("eq $p `x` ``", "false", "true"),
         ("ne `` $p | ternary 1 2", "1", "2"),
         ("print $p `x` | empty", "false", "false"),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use krakend_bundle::files::{FileSource, PublishedDirectory, join};
-use krakend_bundle::{Flexible, FlexibleError, Layout};
+use krakend_bundle::{Flexible, FlexibleError, Layout, TemplateRecord};
 use krakend_document::Format;
 
 const SETTINGS: &str = "settings";
@@ -12,13 +12,13 @@ const PARTIALS: &str = "partials";
 const TEMPLATES: &str = "templates";
 
 pub fn has_usual_directories(dir: &Path) -> bool {
-    let names = [SETTINGS, PARTIALS, TEMPLATES, Layout::FILE];
+    let names = [SETTINGS, PARTIALS, TEMPLATES, TemplateRecord::FILE];
     names.iter().any(|name| dir.join(name).exists())
 }
 
 /// The layout that `config export --dir` wrote into `dir`, if any.
 pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<Layout>> {
-    let path = dir.join(Layout::FILE);
+    let path = dir.join(TemplateRecord::FILE);
     if !path.exists() {
         return Ok(None);
     }

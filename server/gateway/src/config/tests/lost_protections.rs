@@ -265,3 +265,13 @@ fn an_unreadable_validator_is_refused_without_claiming_that_krakend_exits() {
         assert!(!text.contains("does not start"), "{text}");
     }
 }
+
+#[test]
+fn a_filter_that_another_one_replaces_is_reported() {
+    let backend = |members: &str| document("", "", members);
+    let nested = r#", "allow": ["user"], "deny": ["user.password"]"#;
+    assert_dropped(&backend(nested), "\"user.password\" is passed on");
+    assert_clean(&backend(r#", "allow": ["user"], "deny": ["username"]"#));
+    let both = format!(r#", "deny": ["salary"]{}"#, extra(DELETION));
+    assert_dropped(&backend(&both), "beside a flatmap_filter");
+}

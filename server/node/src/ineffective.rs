@@ -1,0 +1,68 @@
+//! Finds the protections that this node's own values leave without effect. The manager cannot: it sees only references and previews.
+
+use std::collections::BTreeSet;
+
+use krakend_bundle::{has_reference, is_undecided};
+use krakend_gateway::{Finding, Strictness, examine_before_krakend};
+
+/// The ineffective protections of `document` that were not yet known when `published` was checked.
+pub fn protections(published: &[u8], document: &[u8]) -> Vec<Finding> {
+    let mut found = dropped(document, &|_| false);
+    if !found.is_empty() {
+        let is_filled_in = |text: &str| has_reference(text) || text.contains("{{");
+        let known = dropped(published, &is_filled_in).into_iter();
+        let known: BTreeSet<String> = known.map(|finding| finding.message).collect();
+        found.retain(|finding| !known.contains(&finding.message));
+    }
+    found
+}
+
+fn dropped(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> Vec<Finding> {
+    let (report, root) = examine_before_krakend(document, Strictness::Lenient);
+    let root = root.unwrap_or_default();
+    let findings = report.summary.into_iter().map(|kind| kind.first);
+    findings
+        .filter(|it| {
+            it.drops_protection && !is_undecided(&root, &it.pointer, it.code, is_filled_in)
+        })
+        .collect()
+}
+
+/// One line for each finding, without this node's secrets.
+pub fn describe<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> String {
+    const MAX_LISTED: usize = 20;
+    let lines = findings.into_iter().take(MAX_LISTED).map(|finding| {
+        let message = krakend_log::hidden(&finding.message);
+        format!("with this node's variables, {message}")
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn document(extra: Value) -> Vec<u8> {
+        let backend = json!([{"host": ["http://b"], "url_pattern": "/"}]);
+        let endpoint = json!({"endpoint": "/a", "backend": backend, "extra_config": extra});
+        json!({"version": 3, "endpoints": [endpoint]})
+            .to_string()
+            .into_bytes()
+    }
+
+    #[test]
+    fn only_what_the_manager_could_not_see_is_reported() {
+        let limit = |rate: Value| document(json!({"qos/ratelimit/router": {"max_rate": rate}}));
+        let quoted = protections(&limit("${RATE}".into()), &limit("5".into()));
+        assert!(describe(&quoted).contains("max_rate must be a number"));
+        assert_eq!(
+            protections(&limit("${json:RATE}".into()), &limit(5.into())),
+            []
+        );
+        let typo = document(json!({"auth/validater": {}}));
+        assert_eq!(protections(&document(json!({})), &typo).len(), 1);
+        assert_eq!(protections(&typo, &typo), []);
+    }
+}
