@@ -2,6 +2,7 @@
 
 mod back;
 mod check;
+mod export;
 mod lost;
 mod migrate;
 mod new;
@@ -10,7 +11,7 @@ mod source;
 mod template;
 mod wait;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::Subcommand;
@@ -26,7 +27,6 @@ use super::{
     commands::encode,
     hint::hint,
     members::{STALE, all_fleets},
-    output::write_to,
     refused::Refused,
     rollout::{self, Patience},
     tables,
@@ -292,7 +292,7 @@ impl Config {
                 file,
                 dir,
             } => {
-                export(client, &fleet, number, (file.as_deref(), dir.as_deref())).await?;
+                export::run(client, &fleet, number, (file.as_deref(), dir.as_deref())).await?;
                 back::note_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
@@ -406,30 +406,4 @@ fn with_show(error: anyhow::Error) -> anyhow::Error {
         }
         Err(error) => error,
     }
-}
-
-async fn export(
-    client: &ApiClient,
-    fleet: &str,
-    number: Option<u64>,
-    (file, dir): (Option<&Path>, Option<&Path>),
-) -> anyhow::Result<()> {
-    let number = number_or_newest(client, fleet, number).await?;
-    let ask = Ask {
-        path: format!("/v1/fleets/{}/versions/{number}/document", encode(fleet)),
-        ..Ask::default()
-    };
-    let document = client.ask(ask).await.map_err(with_show)?;
-    let flags = match dir {
-        Some(dir) => source::export(client, fleet, &document, dir).await?,
-        None => {
-            source::require_standalone(&document)?;
-            write_to(file, &document).map(|()| String::new())?
-        }
-    };
-    // Beside the document, which is byte for byte what was published.
-    tell!(
-        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {number}{flags}` to avoid overwriting a newer version"
-    );
-    Ok(())
 }

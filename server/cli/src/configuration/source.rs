@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Looked for in a directory, in this order.
-const MAIN: [&str; 5] = [
+pub(super) const MAIN: [&str; 5] = [
     "krakend.tmpl",
     "krakend.json",
     "krakend.yml",
@@ -428,71 +428,4 @@ fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, Fil
             Ok((name, source.add(text.into_bytes())))
         });
     specs.collect()
-}
-
-/// Refuses to export a preview alone: a gateway would serve it without the branches that only nodes take.
-pub fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
-    let manifest = Manifest::of(document).ok().flatten().unwrap_or_default();
-    ensure!(
-        manifest.render.is_none(),
-        "each node renders this version's template, so its document is only a preview and may lack protections: export the template with --dir DIR, or read the preview with `config show`"
-    );
-    if manifest.variables.is_some() || !manifest.files.is_empty() {
-        tell!(
-            "this document has references or files that only nodes fill in; --dir DIR exports its files and template"
-        );
-    }
-    Ok(())
-}
-
-/// Writes a version as the directory that it could be published from. The flags which that takes.
-pub async fn export(
-    client: &ApiClient,
-    fleet: &str,
-    document: &[u8],
-    dir: &Path,
-) -> anyhow::Result<String> {
-    let is_empty = std::fs::read_dir(dir).map_or(true, |mut it| it.next().is_none());
-    ensure!(
-        is_empty,
-        "{} is not empty: name a new directory",
-        dir.display()
-    );
-    let manifest = Manifest::of(document).map_err(|why| anyhow!(why))?;
-    let mut all: Vec<(PathBuf, Vec<u8>)> = Vec::new();
-    for (name, file) in manifest.iter().flat_map(Manifest::all) {
-        let path = inside(name)
-            .with_context(|| format!("the version's file {name:?} leads out of its directory"))?;
-        let ask = Ask {
-            path: format!("/v1/fleets/{}/files/{}", encode(fleet), file.sha256),
-            ..Ask::default()
-        };
-        all.push((dir.join(path), client.ask(ask).await?));
-    }
-    match &manifest {
-        None => all.push((dir.join(MAIN[1]), document.into())),
-        Some(manifest) if manifest.sources.is_empty() => {
-            let mut root: serde_json::Map<String, Value> = serde_json::from_slice(document)?;
-            root.shift_remove(KEY);
-            all.push((
-                dir.join(MAIN[1]),
-                format!("{:#}\n", Value::from(root)).into_bytes(),
-            ));
-        }
-        Some(_) => {}
-    }
-    for (path, content) in all {
-        let parent = path.parent().unwrap_or(dir);
-        std::fs::create_dir_all(parent).with_context(|| format!("making {}", parent.display()))?;
-        crate::output::write_to(Some(&path), &content)?;
-    }
-    let variables = manifest.and_then(|it| it.variables);
-    let values = variables
-        .iter()
-        .flatten()
-        .map(|(name, _)| format!(" --var {name}=…"));
-    Ok(match values.collect::<String>() {
-        none if none.is_empty() && variables.is_some() => " --variables".into(),
-        flags => flags,
-    })
 }

@@ -1,0 +1,106 @@
+//! `config export`: a version as one document, or as the directory that it could be published from.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+use krakend_bundle::{KEY, Manifest, inside};
+use krakend_log::tell;
+use serde_json::Value;
+
+use super::source::MAIN;
+use super::{number_or_newest, with_show};
+use crate::client::{ApiClient, Ask};
+use crate::{commands::encode, output::write_to};
+
+pub async fn run(
+    client: &ApiClient,
+    fleet: &str,
+    number: Option<u64>,
+    (file, dir): (Option<&Path>, Option<&Path>),
+) -> anyhow::Result<()> {
+    let number = number_or_newest(client, fleet, number).await?;
+    let ask = Ask {
+        path: format!("/v1/fleets/{}/versions/{number}/document", encode(fleet)),
+        ..Ask::default()
+    };
+    let document = client.ask(ask).await.map_err(with_show)?;
+    let flags = match dir {
+        Some(dir) => write_directory(client, fleet, &document, dir).await?,
+        None => {
+            require_standalone(&document)?;
+            write_to(file, &document).map(|()| String::new())?
+        }
+    };
+    // Beside the document, which is byte for byte what was published.
+    tell!(
+        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {number}{flags}` to avoid overwriting a newer version"
+    );
+    Ok(())
+}
+
+/// Refuses to export a preview alone: a gateway would serve it without the branches that only nodes take.
+fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
+    let manifest = Manifest::of(document).ok().flatten().unwrap_or_default();
+    ensure!(
+        manifest.render.is_none(),
+        "each node renders this version's template, so its document is only a preview and may lack protections: export the template with --dir DIR, or read the preview with `config show`"
+    );
+    if manifest.variables.is_some() || !manifest.files.is_empty() {
+        tell!(
+            "this document has references or files that only nodes fill in; --dir DIR exports its files and template"
+        );
+    }
+    Ok(())
+}
+
+/// Writes a version as the directory that it could be published from. The flags which that takes.
+async fn write_directory(
+    client: &ApiClient,
+    fleet: &str,
+    document: &[u8],
+    dir: &Path,
+) -> anyhow::Result<String> {
+    let is_empty = std::fs::read_dir(dir).map_or(true, |mut it| it.next().is_none());
+    ensure!(
+        is_empty,
+        "{} is not empty: name a new directory",
+        dir.display()
+    );
+    let manifest = Manifest::of(document).map_err(|why| anyhow!(why))?;
+    let mut all: Vec<(PathBuf, Vec<u8>)> = Vec::new();
+    for (name, file) in manifest.iter().flat_map(Manifest::all) {
+        let path = inside(name)
+            .with_context(|| format!("the version's file {name:?} leads out of its directory"))?;
+        let ask = Ask {
+            path: format!("/v1/fleets/{}/files/{}", encode(fleet), file.sha256),
+            ..Ask::default()
+        };
+        all.push((dir.join(path), client.ask(ask).await?));
+    }
+    match &manifest {
+        None => all.push((dir.join(MAIN[1]), document.into())),
+        Some(manifest) if manifest.sources.is_empty() => {
+            let mut root: serde_json::Map<String, Value> = serde_json::from_slice(document)?;
+            root.shift_remove(KEY);
+            all.push((
+                dir.join(MAIN[1]),
+                format!("{:#}\n", Value::from(root)).into_bytes(),
+            ));
+        }
+        Some(_) => {}
+    }
+    for (path, content) in all {
+        let parent = path.parent().unwrap_or(dir);
+        std::fs::create_dir_all(parent).with_context(|| format!("making {}", parent.display()))?;
+        write_to(Some(&path), &content)?;
+    }
+    let variables = manifest.and_then(|it| it.variables);
+    let values = variables
+        .iter()
+        .flatten()
+        .map(|(name, _)| format!(" --var {name}=…"));
+    Ok(match values.collect::<String>() {
+        none if none.is_empty() && variables.is_some() => " --variables".into(),
+        flags => flags,
+    })
+}
