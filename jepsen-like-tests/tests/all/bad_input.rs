@@ -219,7 +219,7 @@ async fn a_broken_configuration_is_refused_with_line_and_column_and_changes_noth
             &["line 3", "/a"],
         ),
         (
-            r#"{"version": 3, "endpoints": [], "extra_config": {"router": {"health_path": "up"}}}"#,
+            r#"{"version": 3, "endpoints": [], "extra_config": {"router": {"health_path": "/up/:id"}}}"#,
             &["health_path"],
         ),
     ];

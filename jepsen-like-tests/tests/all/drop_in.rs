@@ -89,7 +89,8 @@ impl Project {
             let response = Ask::get("/__health").send(loopback(self.port), LIMIT).await;
             Ok(match response {
                 Ok(response) if response.status == 200 => Seen::Yes(()),
-                _ => Seen::No(self.log()),
+                Ok(response) => anyhow::bail!("an early client got {}", response.status),
+                Err(_) => Seen::No(self.log()),
             })
         })
         .await?;

@@ -159,7 +159,7 @@ fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, Migrat
     }
     translation.warnings.push(Note {
         location: "the file".to_owned(),
-        message: "it is a template or a part of one; migrate every template, partial and settings file before KrakenD 3 renders them, or it ignores their long namespace names".to_owned(),
+        message: "it was edited as text, like a template or a part of one; migrate every template, partial and settings file before KrakenD 3 renders them, or it ignores their long namespace names".to_owned(),
     });
     Ok(Migration {
         text: renamed,

@@ -54,10 +54,18 @@ pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
     let removed: Vec<&Value> = removed
         .filter(|it| !paired.contains(&std::ptr::from_ref(*it)))
         .collect();
-    for (route, rendered) in added {
+    for (index, (route, rendered)) in added.iter().enumerate() {
         let origins = removed.iter().map(|it| (similarity(it, rendered), it));
-        if let Some((1.., previewed)) = origins.max_by_key(|it| it.0) {
-            compare_endpoint(&route, previewed, rendered, &mut missing);
+        let similar = origins
+            .filter(|it| it.0 > 0)
+            .max_by_key(|it| it.0)
+            .map(|it| it.1);
+        // With as many endpoints gone as added, the same lines of the template rendered them.
+        let in_its_place = removed
+            .get(index)
+            .filter(|it| removed.len() == added.len() && has_same_method(it, rendered));
+        if let Some(previewed) = in_its_place.or(similar) {
+            compare_endpoint(route, previewed, rendered, &mut missing);
         }
     }
     missing
@@ -65,33 +73,48 @@ pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
 
 /// How much two endpoints with different paths look like one that has moved; 0 for not at all.
 fn similarity(preview: &Value, rendering: &Value) -> usize {
-    let (previewed, rendered) = (route(preview), route(rendering));
-    if previewed.split(' ').next() != rendered.split(' ').next() {
+    if !has_same_method(preview, rendering) {
         return 0;
     }
-    let segments = previewed.rsplit('/').zip(rendered.rsplit('/'));
-    let common_segments = segments.take_while(|it| matches(it.0, it.1)).count();
+    let segments = text(preview, "endpoint")
+        .rsplit('/')
+        .zip(text(rendering, "endpoint").rsplit('/'));
+    let common = segments.take_while(|it| matches(it.0, it.1));
+    // A common `/{id}` says nothing.
+    let common_segments = common
+        .filter(|it| !it.1.is_empty() && !it.1.starts_with('{'))
+        .count();
     let backends = objects(preview, "backend")
         .first()
         .zip(objects(rendering, "backend").first());
     let has_same_backend =
         backends.is_some_and(|it| matches(text(it.0, "url_pattern"), text(it.1, "url_pattern")));
-    // A common end alone, such as `/{id}`, says too little.
-    if has_same_backend {
-        1 + common_segments
-    } else {
-        common_segments.saturating_sub(1)
-    }
+    common_segments + usize::from(has_same_backend)
+}
+
+fn has_same_method(preview: &Value, rendering: &Value) -> bool {
+    route(preview).split(' ').next() == route(rendering).split(' ').next()
 }
 
 fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &mut Vec<String>) {
     compare(&format!("endpoint {route}"), preview, rendering, missing);
-    let previewed = objects(preview, "backend");
-    for (index, rendered) in objects(rendering, "backend").iter().enumerate() {
-        let pattern = text(rendered, "url_pattern");
-        let is_same = |it: &&Value| matches(text(it, "url_pattern"), pattern);
-        let counterpart = previewed.get(index).filter(is_same);
-        if let Some(counterpart) = counterpart.or_else(|| previewed.iter().find(is_same)) {
+    let (previewed, backends) = (objects(preview, "backend"), objects(rendering, "backend"));
+    let is_same = |previewed: &Value, rendered: &Value| {
+        matches(
+            text(previewed, "url_pattern"),
+            text(rendered, "url_pattern"),
+        )
+    };
+    // Those whose path differs on this node are paired in their order.
+    let mut moved = previewed
+        .iter()
+        .filter(|it| !backends.iter().any(|rendered| is_same(it, rendered)));
+    for (index, rendered) in backends.iter().enumerate() {
+        let mut candidates = previewed.get(index).into_iter().chain(previewed);
+        if let Some(counterpart) = candidates
+            .find(|it| is_same(it, rendered))
+            .or_else(|| moved.next())
+        {
             let location = format!("backend {} of endpoint {route}", index + 1);
             compare(&location, counterpart, rendered, missing);
         }
@@ -112,6 +135,22 @@ fn compare(location: &str, preview: &Value, rendering: &Value, missing: &mut Vec
             None => format!("{:?} of {location}", protection.name),
         });
     }
+    let denied = denied_fields(rendering);
+    // Without any, the whole filter was reported above.
+    for field in denied_fields(preview)
+        .into_iter()
+        .filter(|_| !denied.is_empty())
+    {
+        if !denied.iter().any(|it| matches(field, it)) {
+            missing.push(format!("{field:?} in \"deny\" of {location}"));
+        }
+    }
+}
+
+fn denied_fields(owner: &Value) -> Vec<&str> {
+    let items = member(owner, "deny").and_then(Value::as_array);
+    let fields = items.into_iter().flatten().filter_map(Value::as_str);
+    fields.filter(|field| !field.is_empty()).collect()
 }
 
 /// A protecting namespace or key, or one restricting option of a namespace.
@@ -153,7 +192,7 @@ fn is_set(value: &Value) -> bool {
         Value::Bool(flag) => *flag,
         Value::Number(number) => number.as_f64() != Some(0.0),
         Value::String(text) => !text.is_empty(),
-        Value::Array(items) => !items.is_empty(),
+        Value::Array(items) => items.iter().any(is_set),
         Value::Object(members) => !members.is_empty(),
     }
 }
@@ -216,13 +255,41 @@ mod tests {
             missing_protections(&preview, &service("/v2/admin", json!({}))),
             ["\"auth/validator\" of endpoint GET /v2/admin"]
         );
+        let mut renamed = service("/dev-admin", json!({}));
+        renamed["endpoints"][0]["backend"] = json!([{"url_pattern": "/dev/b"}]);
+        assert_eq!(
+            missing_protections(&preview, &renamed),
+            [
+                "\"auth/validator\" of endpoint GET /dev-admin",
+                "\"deny\" of backend 1 of endpoint GET /dev-admin"
+            ]
+        );
+    }
+
+    #[test]
+    fn an_empty_or_shorter_list_of_denied_fields_is_a_loss() {
+        let denying = |fields: Value| json!({"endpoints": [{"endpoint": "/a", "backend": [{"deny": fields}]}]});
+        let preview = denying(json!(["ssn", "${MORE}"]));
+        for (fields, expected) in [
+            (
+                json!([""]),
+                &["\"deny\" of backend 1 of endpoint GET /a"][..],
+            ),
+            (
+                json!(["salary"]),
+                &["\"ssn\" in \"deny\" of backend 1 of endpoint GET /a"],
+            ),
+            (json!(["salary", "ssn"]), &[]),
+        ] {
+            assert_eq!(missing_protections(&preview, &denying(fields)), expected);
+        }
     }
 
     #[test]
     fn other_endpoints_and_added_protections_are_no_loss() {
         let protected = service("/admin", json!({"auth/validator": {"alg": "RS256"}}));
-        let mut elsewhere = service("/administration", json!({}));
-        elsewhere["endpoints"][0]["backend"][0]["url_pattern"] = json!("/other");
+        let other = |path: &str| json!({"endpoint": path, "backend": [{"url_pattern": "/other"}]});
+        let elsewhere = json!({"endpoints": [other("/administration"), other("/debug")]});
         assert!(missing_protections(&protected, &elsewhere).is_empty());
         let cached = service("/admin", json!({"security/cors": {"allow_origins": ["*"]}}));
         assert!(missing_protections(&cached, &protected).is_empty());

@@ -29,8 +29,6 @@ pub(super) const MAIN: [&str; 5] = [
     "krakend.toml",
 ];
 const SPECS: &str = "specs";
-/// A template's branch may name such a file although the preview does not.
-const SCRIPT_SUFFIXES: [&str; 3] = [".lua", ".graphql", ".gql"];
 
 /// Compiles the scripts and key sets that a document names, read through the callback, and returns the errors. The program that
 /// has the gateway's code passes it in.
@@ -243,11 +241,13 @@ impl Reading {
                     ..Manifest::default()
                 };
                 for (name, text) in rendered.sources {
-                    for path in named_scripts(&text).filter(|_| manifest.render.is_some()) {
-                        if let Some(found) = locate(dir, path) {
-                            manifest
-                                .files
-                                .insert(path.to_owned(), source.add(content_of(&found)?));
+                    let paths = manifest
+                        .variables
+                        .is_some()
+                        .then(|| template::possible_paths(dir, &text));
+                    for path in paths.unwrap_or_default() {
+                        if let Some(found) = locate(dir, &path) {
+                            manifest.files.insert(path, source.add(content_of(&found)?));
                         }
                     }
                     manifest.sources.insert(name, source.add(text.into_bytes()));
@@ -304,22 +304,8 @@ fn directory_of(file: &Path) -> anyhow::Result<(PathBuf, String)> {
     Ok((dir.into(), main.into()))
 }
 
-/// The quoted texts in a template's source that look like paths of scripts, queries or key sets.
-fn named_scripts(text: &str) -> impl Iterator<Item = &str> {
-    let pieces: Vec<&str> = text.split('"').collect();
-    let is_path = |index: usize| {
-        SCRIPT_SUFFIXES.iter().any(|it| pieces[index].ends_with(it))
-            || (index >= 2 && pieces[index - 2] == "jwk_local_path")
-    };
-    let paths: Vec<&str> = (0..pieces.len())
-        .filter(|it| is_path(*it))
-        .map(|it| pieces[it])
-        .collect();
-    paths.into_iter()
-}
-
 /// Where the directory has the file that a configuration calls `path`.
-fn locate(dir: &Path, path: &str) -> Option<PathBuf> {
+pub(super) fn locate(dir: &Path, path: &str) -> Option<PathBuf> {
     inside(path)
         .map(|it| dir.join(it))
         .filter(|it| it.is_file())

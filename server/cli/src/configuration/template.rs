@@ -2,6 +2,7 @@
 
 mod gaps;
 mod layout;
+mod scripts;
 mod with_krakend;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use super::source::listed;
 use crate::{client::ApiClient, nodes};
 
 pub use layout::recorded_layout;
+pub use scripts::possible_paths;
 
 /// The feature level from which nodes can be told to render.
 const NODE_RENDERING_LEVEL: u32 = 12;

@@ -124,6 +124,24 @@ pub fn check_nested(walk: &mut Walk, code: &'static str, parent: &Object<'_>, na
     found
 }
 
+/// Whether the unknown root key `name` seems to hold a YAML anchor: it is named like one, or all its namespaces are in use.
+pub fn holds_anchor(root: &Object<'_>, name: &str) -> bool {
+    let Some(endpoints) = root.map.get("endpoints").and_then(Value::as_array) else {
+        return false;
+    };
+    let backends = endpoints.iter().filter_map(|it| it["backend"].as_array());
+    let owners = endpoints.iter().chain(backends.flatten());
+    let is_used = |namespace: &String| {
+        let mut sections = owners
+            .clone()
+            .map(|it| &it["extra_config"])
+            .chain(root.map.get("extra_config"));
+        sections.any(|it| it.get(namespace).is_some())
+    };
+    let holder = root.map.get(name).and_then(Value::as_object);
+    name.starts_with("x-") || holder.is_some_and(|it| it.keys().all(is_used))
+}
+
 /// `allow` or `deny`, if the unknown key `name` was meant as that filter and its fields are not filtered anyway.
 pub fn ignored_field_filter(object: &Object<'_>, name: &str) -> Option<&'static str> {
     const FILTERS: [&str; 2] = ["allow", "deny"];

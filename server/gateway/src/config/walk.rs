@@ -203,10 +203,11 @@ impl Walk {
                 format!("{unknown}; remove it, or begin its name with \"@\" if it is a comment")
             }
         };
-        if protections::check_nested(self, code, object, name) {
+        let is_anchor = meant.is_none() && protections::holds_anchor(object, name);
+        if !is_anchor && protections::check_nested(self, code, object, name) {
             return;
         }
-        match protections::ignored_field_filter(object, name) {
+        match protections::ignored_field_filter(object, name).filter(|_| !is_anchor) {
             Some(filter) => {
                 let message = if meant == Some(filter) {
                     format!("response fields are not filtered, because {message}")

@@ -130,6 +130,7 @@ async fn serve(
     options.revocations = Some(path.with_added_extension("revoked-tokens"));
     options.drain_timeout = GRACE;
     options.overrides = overrides;
+    options.queues_until_configured = true;
     options.moves = match port {
         Some(_) => Moves::Ip,
         None => Moves::Everything,

@@ -49,10 +49,15 @@ impl Inner {
         if self.is_settled() {
             return self.compare_groups(peers).await;
         }
+        let had_group = self.local.identity().group_id.is_some();
         let mut steps = 0u32;
         loop {
             let Step::Waiting(reason) = self.step(peers, expect).await? else {
                 self.waits_for.send_replace(None);
+                // A member that restarts gets here if Raft had not yet published its membership above.
+                if had_group {
+                    self.compare_groups(peers).await?;
+                }
                 return self.was_let_in();
             };
             if steps % SAY_EVERY == SAY_EVERY - 1 {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use krakend_bundle::files::join;
-use krakend_bundle::{GapKind, Preview, Previewer};
+use krakend_bundle::{GapKind, Preview, Previewer, is_secret_variable};
 
 use super::TemplateRequest;
 use crate::configuration::source::listed;
@@ -30,9 +30,15 @@ pub fn judge(
     let kinds = preview.gaps.iter().map(|gap| &gap.kind);
     lines.extend(hints(kinds, request.dir));
     let computed = previewer.computed().into_iter();
-    let unknown: Vec<_> = computed
+    let (secrets, unknown): (Vec<_>, Vec<_>) = computed
         .filter(|it| !previewer.known().contains_key(*it))
-        .collect();
+        .partition(|it| is_secret_variable(it));
+    if !secrets.is_empty() {
+        lines.push(format!(
+            "a preview never has the secret {}: if only parts of it are missing, pass --allow-warnings",
+            secrets.join(", ")
+        ));
+    }
     if !unknown.is_empty() {
         lines.push(format!(
             "the preview was rendered without {}: give typical values with --var NAME=VALUE",

@@ -73,7 +73,7 @@ fn events_of_one_index_are_forgotten_together_and_that_is_remembered() {
 fn the_feature_level_grows_and_never_falls() {
     let mut group = Group::forming();
     assert_eq!(group.state.meta().feature_level, 1);
-    assert_eq!(group.done(raise(11)), Applied::Done);
+    assert_eq!(group.done(raise(crate::FEATURE_LEVEL)), Applied::Done);
     assert_eq!(group.done(raise(10)), Applied::Unchanged);
     assert_eq!(group.state.meta().feature_level, crate::FEATURE_LEVEL);
     let keyed = Command::Idempotent {

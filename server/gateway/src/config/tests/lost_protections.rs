@@ -275,3 +275,12 @@ fn a_filter_that_another_one_replaces_is_reported() {
     let both = format!(r#", "deny": ["salary"]{}"#, extra(DELETION));
     assert_dropped(&backend(&both), "beside a flatmap_filter");
 }
+
+#[test]
+fn a_root_key_that_holds_a_yaml_anchor_is_no_lost_protection() {
+    let holder = format!(r#", "definitions": {{{}}}"#, validator(""));
+    let merged = document(&holder, &extra(&validator("")), "");
+    assert_plain_warning(&merged, "is not a key");
+    assert_dropped(&document(&holder, "", ""), "inside \"definitions\"");
+    assert_plain_warning(&document(r#", "x-deny": ["ssn"]"#, "", ""), "is not a key");
+}

@@ -1,0 +1,126 @@
+//! Finds the scripts, queries and key sets that a template may name on some node, although its preview does not.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use krakend_bundle::inside;
+use serde_json::Value;
+
+use crate::configuration::source::{listed, locate};
+
+const SCRIPT_SUFFIXES: [&str; 3] = [".lua", ".graphql", ".gql"];
+const KEY_SET_OPTION: &str = "jwk_local_path";
+/// Stands for one action while a template's text is split at its quotes.
+const ACTION: &str = "\0";
+
+/// The files of `dir` that the template source `text` may name, each spelt as the configuration would.
+pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
+    let literal = quoted_paths(text)
+        .into_iter()
+        .map(|(path, _)| path.to_owned());
+    let mut paths: BTreeSet<String> = literal.collect();
+    let text = without_actions(text);
+    for (pattern, is_key_set) in quoted_paths(&text) {
+        let Some((prefix, _)) = pattern.split_once(ACTION) else {
+            continue;
+        };
+        let suffix = pattern.rsplit(ACTION).next().unwrap_or_default();
+        // The branches of an `if` may each hold a whole path.
+        paths.extend(pattern.split(ACTION).map(str::to_owned));
+        let parent = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
+        let below = inside(parent).unwrap_or_else(|| ".".to_owned());
+        let names = listed(dir, &below).unwrap_or_default();
+        let spelt = names
+            .iter()
+            .map(|name| format!("{parent}{}", &name[below.len() + 1..]));
+        paths.extend(spelt.filter(|path| {
+            let computed = path
+                .strip_prefix(prefix)
+                .and_then(|it| it.strip_suffix(suffix));
+            let is_of_kind = || {
+                if is_key_set {
+                    holds_keys(dir, path)
+                } else {
+                    is_script(path)
+                }
+            };
+            computed.is_some_and(|it| !it.contains('/')) && is_of_kind()
+        }));
+    }
+    paths.retain(|path| locate(dir, path).is_some());
+    paths
+}
+
+fn is_script(path: &str) -> bool {
+    SCRIPT_SUFFIXES.iter().any(|suffix| path.ends_with(suffix))
+}
+
+fn holds_keys(dir: &Path, path: &str) -> bool {
+    let content = locate(dir, path).and_then(|file| std::fs::read(file).ok());
+    let document = content.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
+    document.is_some_and(|it| it["keys"].is_array())
+}
+
+/// The quoted texts that look like paths, and whether each is that of a key set.
+fn quoted_paths(text: &str) -> Vec<(&str, bool)> {
+    let pieces: Vec<&str> = text.split('"').collect();
+    let paths = pieces.iter().enumerate().filter_map(|(index, piece)| {
+        let is_key_set = index >= 2 && pieces[index - 2] == KEY_SET_OPTION;
+        (is_key_set || piece.split(ACTION).any(is_script)).then_some((*piece, is_key_set))
+    });
+    paths.collect()
+}
+
+fn without_actions(text: &str) -> String {
+    let mut pieces = text.split("{{");
+    let first = pieces.next();
+    let after_actions = pieces.map(|piece| piece.split_once("}}").map_or("", |it| it.1));
+    let pieces: Vec<&str> = first.into_iter().chain(after_actions).collect();
+    pieces.join(ACTION)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_a_variable_may_select_are_found_and_no_others() {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(dir.path().join("lua")).expect("created");
+        for (name, content) in [
+            ("lua/prod.lua", ""),
+            ("lua/dev.lua", ""),
+            ("lua/notes.txt", ""),
+            ("top.lua", ""),
+            ("prod.json", r#"{"keys": []}"#),
+            ("passwords.json", "{}"),
+        ] {
+            std::fs::write(dir.path().join(name), content).expect("written");
+        }
+        for (text, expected) in [
+            (
+                r#"["./lua/{{ env "S" }}.lua"]"#,
+                &["./lua/dev.lua", "./lua/prod.lua"][..],
+            ),
+            (
+                r#"["{{ if env "S" }}lua/dev.lua{{ else }}top.lua{{ end }}"]"#,
+                &["lua/dev.lua", "top.lua"],
+            ),
+            (r#"{{ $script := "top.lua" }}"#, &["top.lua"]),
+            (
+                r#""jwk_local_path": "/etc/krakend/{{ env "S" }}.json""#,
+                &["/etc/krakend/prod.json"],
+            ),
+            (
+                r#""private_key": "{{ env "S" }}.json", "a": "/opt/{{ env "S" }}.lua""#,
+                &[],
+            ),
+        ] {
+            assert_eq!(
+                Vec::from_iter(possible_paths(dir.path(), text)),
+                expected,
+                "{text}"
+            );
+        }
+    }
+}
