@@ -191,6 +191,13 @@ fn check_compiles_named_scripts_and_only_warns_of_missing_files() -> Result<()> 
         "{output}"
     );
     project.krakend("check --strict -c krakend.json", &[], 1)?;
+    // KrakenD's schema allows a filter that does nothing, so a lint passes.
+    let mut filtered = project.document(&json!({}));
+    filtered["endpoints"][0]["output_encoding"] = json!("no-op");
+    filtered["endpoints"][0]["backend"][0]["deny"] = json!(["scope"]);
+    project.write("filtered.json", filtered)?;
+    let output = project.krakend("check -l -c filtered.json", &[], 0)?;
+    ensure!(output.contains("lacks a protection"), "{output}");
     project.write("tag.lua", "function tag( end")?;
     project.krakend("check -c krakend.json", &[], 1)?;
     project.write("tag.lua", "function tag() end")?;

@@ -12,14 +12,17 @@ use krakend_template::{RenderOptions, Variable, VariableUse, VariableUses};
 
 use crate::files::FileSource;
 use crate::flexible::{
-    Flexible, FlexibleError, Gap, is_reserved_variable, is_secret_variable, is_trivial_value,
+    Flexible, FlexibleError, Gap, GapKind, is_reserved_variable, is_secret_variable,
+    is_trivial_value,
 };
 use crate::markers::{marker, references_suffice, unmark_json, unmark_text};
 use crate::references::is_name;
 use crate::{Kind, Reference};
 
-/// Each costs one more rendering.
+/// Each costs two more renderings.
 const MAX_PROBED_VARIABLES: usize = 256;
+/// A value that survives conversion to a number or from JSON, and that no template is likely to contain.
+const PROBE: &str = "73019";
 
 /// A template cannot be published.
 #[derive(Debug, thiserror::Error)]
@@ -268,13 +271,13 @@ impl<'p> Previewer<'p> {
             deferred: read.into_iter().collect(),
             document,
             has_references: true,
-            gaps: rendered.gaps,
+            gaps: rendered.gaps.into_iter().map(unmark_gap).collect(),
             includes: rendered.includes,
         })
     }
 
-    /// The `candidates` whose placeholder reaches `text` in a form that cannot be recognised, as after `b64enc` or `trunc`: the text
-    /// changes when the variable is empty instead.
+    /// The `candidates` whose value reaches `text` without a recognisable placeholder. After `b64enc` or `trunc` the text changes when
+    /// the variable is empty instead; after `int` or `fromJson` it has a zero value where a number would stand.
     fn transformed(
         &self,
         mut candidates: Vec<String>,
@@ -282,25 +285,28 @@ impl<'p> Previewer<'p> {
         options: &RenderOptions,
     ) -> Vec<String> {
         let way = Unknown::UnsetPlaceholder;
-        let differs_without = |emptied: &[String]| {
+        let render_with = |probed: &str, value: &str| {
             let mut variables = |name: &str| {
-                if emptied.iter().any(|it| it == name) {
-                    Variable::Plain(String::new())
+                if name == probed {
+                    Variable::Plain(value.to_owned())
                 } else {
                     self.variable(name, way, true)
                 }
             };
             let rendered = self.flexible.render(self.files, &mut variables, options);
-            !rendered.is_ok_and(|it| it.text == text)
+            rendered.ok().map(|it| it.text)
         };
         candidates
             .retain(|name| matches!(self.variable(name, way, true), Variable::Placeholder(_)));
-        // A template that prints the time or a random value differs from itself.
-        if candidates.is_empty() || !differs_without(&candidates) || differs_without(&[]) {
+        // A template whose output is not repeatable says nothing this way.
+        if candidates.is_empty() || render_with("", "").as_deref() != Some(text) {
             return Vec::new();
         }
         candidates.truncate(MAX_PROBED_VARIABLES);
-        candidates.retain(|name| differs_without(std::slice::from_ref(name)));
+        candidates.retain(|name| {
+            render_with(name, "").as_deref() != Some(text)
+                || render_with(name, PROBE).is_some_and(|it| has_zero_for_probe(text, &it))
+        });
         candidates
     }
 
@@ -324,6 +330,24 @@ impl<'p> Previewer<'p> {
             _ => Variable::Plain(String::new()),
         }
     }
+}
+
+/// Whether `text` is `probed` with `0` or `null` in place of each [`PROBE`]. Any other difference is a default or a branch.
+fn has_zero_for_probe(text: &str, probed: &str) -> bool {
+    let mut pieces = probed.split(PROBE);
+    let start = text.strip_prefix(pieces.next().unwrap_or_default());
+    let rest = pieces.fold(start, |rest, piece| {
+        let mut zeros = ["0", "null"].into_iter();
+        zeros.find_map(|zero| rest?.strip_prefix(zero)?.strip_prefix(piece))
+    });
+    text != probed && rest == Some("")
+}
+
+fn unmark_gap(mut gap: Gap) -> Gap {
+    if let GapKind::Include { name, path } = &mut gap.kind {
+        (*name, *path) = (unmark_text(name), unmark_text(path));
+    }
+    gap
 }
 
 fn reference<'r>(name: &'r str, kind: Kind, default: Option<&'r str>) -> Reference<'r> {

@@ -263,6 +263,11 @@ fn a_variable_is_required_however_it_is_transformed_unless_it_has_a_default() {
         (r#"env "X" | splitList "," | compact | toJson"#, true),
         (r#"env "X" | b64enc | quote"#, true),
         (r#"env "X" | lower | quote"#, true),
+        (r#"env "X" | int"#, true),
+        (r#"env "X" | float64"#, true),
+        (r#"env "X" | fromJson | toJson"#, true),
+        (r#"env "X" | int | default 5"#, false),
+        (r#"env "X" | default "5" | atoi"#, false),
         (r#"env "X" | lower | default "a" | quote"#, false),
         (r#"eq (env "X" | lower) "on""#, false),
     ] {

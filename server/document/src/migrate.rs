@@ -9,6 +9,9 @@ use crate::{
     ALIASES, Format, FormatError, Note, Syntax, Target, TranslateError, Translation, translate,
 };
 
+/// Without one of these keys, a file's `version` may be that of an API.
+const SECTIONS: [&str; 3] = ["endpoints", "async_agent", "extra_config"];
+
 /// A file's new text, and what was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Migration {
@@ -76,7 +79,7 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
     Ok(Migration { text, translation })
 }
 
-/// A settings file may have a `version` too, but has its namespaces where no configuration does.
+/// A settings file may have a `version` too, but lacks the sections, or has its namespaces where no configuration does.
 fn is_configuration(document: &Value) -> bool {
     fn has_stray_name(value: &Value, is_extra_config: bool) -> bool {
         match value {
@@ -89,7 +92,8 @@ fn is_configuration(document: &Value) -> bool {
             _ => false,
         }
     }
-    member(document, "version").is_some() && !has_stray_name(document, false)
+    let has = |key: &str| member(document, key).is_some();
+    has("version") && SECTIONS.into_iter().any(has) && !has_stray_name(document, false)
 }
 
 /// Only JSON is rewritten as a whole: YAML and TOML would lose their comments.
@@ -153,9 +157,19 @@ fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, Migrat
         _ => false,
     };
     if let Some(offset) = version_digits(&renamed).into_iter().find(is_root) {
-        let message = "changed \"version\" from 3 to 4".to_owned();
-        translation.changes.push(note_at(&renamed, offset, message));
-        renamed = with_version_4(&renamed, offset);
+        if SECTIONS
+            .iter()
+            .any(|key| !key_offsets(text, key).is_empty())
+        {
+            let message = "changed \"version\" from 3 to 4".to_owned();
+            translation.changes.push(note_at(&renamed, offset, message));
+            renamed = with_version_4(&renamed, offset);
+        } else {
+            let message = "\"version\" stays 3; change it by hand if a template uses it as the syntax version".to_owned();
+            translation
+                .warnings
+                .push(note_at(&renamed, offset, message));
+        }
     }
     translation.warnings.push(Note {
         location: "the file".to_owned(),
@@ -292,7 +306,11 @@ mod tests {
         for (before, after) in [
             (
                 format!(r#"{{"version": 3, "auth": {{"{LONG}": {{}}}}}}"#),
-                r#"{"version": 4, "auth": {"modifier/lua-backend": {}}}"#,
+                r#"{"version": 3, "auth": {"modifier/lua-backend": {}}}"#,
+            ),
+            (
+                r#"{"name": "orders", "version": 3}"#.to_owned(),
+                r#"{"name": "orders", "version": 3}"#,
             ),
             (
                 format!(r#""{escaped}": {{"version": 3}}, "data": {{"a": {{"version": 3}}}}"#),
@@ -316,7 +334,7 @@ mod tests {
             assert!(migrate(text, Format::Json, false).is_err(), "{text}");
             assert!(migrate(text, Format::Json, true).is_ok(), "{text}");
         }
-        for text in [r#"{"version": 2}"#, r#"{"version": 3,}"#] {
+        for text in [r#"{"version": 2, "endpoints": []}"#, r#"{"version": 3,}"#] {
             assert!(migrate(text, Format::Json, true).is_err(), "{text}");
         }
     }

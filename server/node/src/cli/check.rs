@@ -16,9 +16,11 @@ use crate::local_config::LocalConfig;
 use crate::runtime::Overrides;
 
 /// Warnings about things that KrakenD's schema allows. They do not fail a lint, so a Dockerfile that lints with KrakenD keeps building.
-const NOT_LINTED: [&str; 10] = [
+const NOT_LINTED: [&str; 12] = [
     "bad-host",
+    "duplicate-key",
     "enterprise-namespace",
+    "ignored-filter",
     "ignored-key",
     "missing-file",
     "no-host",

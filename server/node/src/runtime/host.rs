@@ -94,17 +94,30 @@ impl Host {
         krakend: Option<&Krakend>,
         document: &[u8],
     ) -> Result<Applied, ApplyError> {
-        match krakend {
+        let mut deferred = None;
+        let mut switch_port = |ready| {
+            // Queued connections are accepted only once the gateway can serve them.
+            if self.port.is_queueing() {
+                deferred = Some(ready);
+            } else {
+                self.port.take(ready);
+            }
+        };
+        let applied = match krakend {
             Some(krakend) => {
                 let ready = self.port.prepare(document).await?;
-                krakend.apply(document, || self.port.take(ready)).await
+                krakend.apply(document, || switch_port(ready)).await?
             }
             None => {
                 let read = Embedded::read(document)?;
                 let ready = self.port.prepare(document).await?;
-                self.embedded.apply(read, || self.port.take(ready))
+                self.embedded.apply(read, || switch_port(ready))?
             }
+        };
+        if let Some(ready) = deferred {
+            self.port.take(ready);
         }
+        Ok(applied)
     }
 }
 

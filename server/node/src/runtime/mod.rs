@@ -34,6 +34,9 @@ pub async fn start(options: RuntimeOptions) -> Result<Arc<dyn Runtime>, StartErr
     for (variable, value) in options.overrides.shown() {
         tracing::info!(target: "gateway", "{variable}={value} overrides the configuration");
     }
+    if std::env::var("KRAKEND_HOST").is_ok_and(|it| it.contains("://")) {
+        tracing::warn!(target: "gateway", "KRAKEND_HOST is ignored: write the default backend into the configuration's \"host\"");
+    }
     let binary = match &options.kind {
         RuntimeChoice::Embedded => None,
         RuntimeChoice::Krakend(path) => Some(krakend::Binary::open(path).await?),

@@ -47,11 +47,6 @@ impl Overrides {
     /// # Errors
     /// A value does not fit its key.
     pub fn from_environment() -> Result<Self, OverrideError> {
-        if std::env::var("KRAKEND_HOST").is_ok_and(|it| it.contains("://")) {
-            tracing::warn!(
-                "KRAKEND_HOST is ignored: write the default backend into the configuration's \"host\", where a template can read a variable"
-            );
-        }
         Self::from_variables(krakend_settings::variables())
     }
 

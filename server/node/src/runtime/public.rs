@@ -81,6 +81,10 @@ impl<H: Handler> PublicPort<H> {
         self.serving().address
     }
 
+    pub(super) fn is_queueing(&self) -> bool {
+        self.serving().queueing.is_some()
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.serving().server.is_some()
     }
