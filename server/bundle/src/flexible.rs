@@ -14,7 +14,7 @@ use crate::Layout;
 use crate::files::{FileSource, join};
 
 /// Shorter texts, such as one item of a split secret, would be found in every message.
-const MIN_SECRET_BYTES: usize = 4;
+pub(crate) const MIN_SECRET_BYTES: usize = 4;
 
 /// A template cannot be loaded or rendered.
 #[derive(Debug, thiserror::Error)]

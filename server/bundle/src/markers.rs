@@ -1,5 +1,7 @@
 //! Markers stand for variables while a template is rendered for publication, and become references afterwards.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use crate::{Reference, has_reference};
@@ -11,14 +13,39 @@ pub(crate) fn marker(reference: &Reference<'_>) -> String {
     reference.to_string().replacen("${", MARK, 1)
 }
 
+/// Each marker in `text`, with its braces.
+pub(crate) fn distinct_markers(text: &str) -> BTreeSet<&str> {
+    let starts = text.match_indices(MARK).map(|(start, _)| &text[start..]);
+    starts
+        .filter_map(|rest| Some(&rest[..=rest.find('}')?]))
+        .collect()
+}
+
+/// The reference for a marker inside a string.
+pub(crate) fn text_reference(marker: &str) -> String {
+    let inner = marker.trim_start_matches(MARK).trim_end_matches('}');
+    format!("${{{}}}", repaired(inner))
+}
+
+/// The reference for a marker that is a whole value, such as `true`, whatever its variable is called.
+pub(crate) fn json_reference(marker: &str) -> String {
+    let reference = text_reference(marker).replacen("${secret:", "${", 1);
+    reference.replacen("${", "${json:", 1)
+}
+
+/// Whether a marker follows a `$`, which would escape its reference.
+pub(crate) fn has_dollar_before_marker(text: &str) -> bool {
+    text.contains(&format!("${MARK}"))
+}
+
 /// A rendered text whose markers have become references.
 pub(crate) struct Unmarked {
     pub text: String,
     pub has_references: bool,
 }
 
-/// Turns the markers in JSON text into references. A marker outside of quotes stands for a JSON value, such as `true`, whatever its
-/// variable is called. With `keeps_own`, a `${` that the template wrote is a reference, too; otherwise it is escaped.
+/// Turns the markers in JSON text into references. With `keeps_own`, a `${` that the template wrote is a reference, too;
+/// otherwise it is escaped.
 pub(crate) fn unmark_json(rendered: &str, keeps_own: bool) -> Unmarked {
     if !rendered.contains(MARK) {
         return Unmarked {
@@ -39,13 +66,11 @@ pub(crate) fn unmark_json(rendered: &str, keeps_own: bool) -> Unmarked {
             is_escaped = sign == '\\' && !is_escaped;
         }
         let (inner, after) = after.split_once('}').unwrap_or((after, ""));
-        let inner = repaired(inner);
         text += before;
         text += &if is_quoted {
-            format!("${{{inner}}}")
+            text_reference(inner)
         } else {
-            let name = inner.strip_prefix("secret:").unwrap_or(&inner);
-            format!("\"${{json:{name}}}\"")
+            format!("\"{}\"", json_reference(inner))
         };
         rest = after;
     }
@@ -68,7 +93,7 @@ fn repaired(inner: &str) -> String {
     }
 }
 
-/// The same for YAML and TOML, where the references are only shown and never filled in.
+/// Turns the markers in a message or a file name into references.
 pub(crate) fn unmark_text(rendered: &str) -> String {
     rendered.replace(MARK, "${")
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use krakend_document::Format;
+use krakend_document::{Format, FormatError};
 use krakend_redact::{is_secret_name, without_secrets};
 use krakend_template::{RenderOptions, Variable, VariableUse, VariableUses};
 
@@ -15,14 +15,16 @@ use crate::flexible::{
     Flexible, FlexibleError, Gap, GapKind, is_reserved_variable, is_secret_variable,
     is_trivial_value,
 };
-use crate::markers::{marker, references_suffice, unmark_json, unmark_text};
-use crate::references::is_name;
+use crate::markers::{
+    has_dollar_before_marker, marker, references_suffice, text_reference, unmark_json, unmark_text,
+};
+use crate::preview_document::MarkedText;
+use crate::references::{Part, is_name, parts};
+use crate::required_variables::Probe;
 use crate::{Kind, Reference};
 
-/// Each costs two more renderings.
+/// Each costs up to three more renderings.
 const MAX_PROBED_VARIABLES: usize = 256;
-/// A value that survives conversion to a number or from JSON, and that no template is likely to contain.
-const PROBE: &str = "73019";
 
 /// A template cannot be published.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +36,7 @@ pub enum PreviewError {
     )]
     SecretValue(String),
     #[error("the rendered template is {0}")]
-    Format(#[from] krakend_document::FormatError),
+    Format(#[from] FormatError),
     #[error("{reason}\nthe preview was rendered without {}: give typical values with --var NAME=VALUE", unknown.join(", "))]
     NeedsValues {
         reason: String,
@@ -66,7 +68,6 @@ enum Unknown {
     SetPlaceholder,
     /// Empty where the template computes with it.
     EmptyWhenComputed,
-    Empty,
 }
 
 /// A template and the values that its publisher knows.
@@ -132,11 +133,13 @@ impl<'p> Previewer<'p> {
 
     /// See [`TemplateRecord::unquoted_variables`](crate::TemplateRecord::unquoted_variables).
     pub fn unquoted(&self) -> BTreeSet<String> {
-        let names = self.uses.named.keys();
-        names
-            .filter(|name| !self.uses.quoted.contains(*name))
-            .cloned()
-            .collect()
+        &self.uses.unquoted - &self.uses.quoted
+    }
+
+    /// Whether references give exactly what each node would render. They cannot if the template computes with a variable, or
+    /// prints one both with and without `quote`, which differ for a value with a backslash.
+    pub fn references_are_exact(&self) -> bool {
+        self.computed().is_empty() && self.uses.quoted.is_disjoint(&self.uses.unquoted)
     }
 
     /// Whether the publisher knows every variable that cannot become a reference.
@@ -147,7 +150,7 @@ impl<'p> Previewer<'p> {
 
     /// The environment for [`Previewer::with_references`], for a real KrakenD to render with.
     pub fn environment(&self) -> BTreeMap<String, String> {
-        let value = |name: &String| match self.variable(name, Unknown::Empty, true) {
+        let value = |name: &String| match self.variable(name, Unknown::EmptyWhenComputed) {
             Variable::Plain(text) | Variable::Secret(text) | Variable::Placeholder(text) => text,
         };
         let names = self.uses.named.keys();
@@ -159,7 +162,7 @@ impl<'p> Previewer<'p> {
     /// # Errors
     /// The template cannot be rendered.
     pub fn with_references(&self) -> Result<Option<Preview>, PreviewError> {
-        let mut variables = |name: &str| self.variable(name, Unknown::Empty, true);
+        let mut variables = |name: &str| self.variable(name, Unknown::EmptyWhenComputed);
         let options = RenderOptions::default();
         let rendered = self.flexible.render(self.files, &mut variables, &options)?;
         Ok(self.finish(&rendered.text)?.map(|preview| Preview {
@@ -176,7 +179,7 @@ impl<'p> Previewer<'p> {
     pub fn finish(&self, text: &str) -> Result<Option<Preview>, PreviewError> {
         let has_markers = unmark_text(text) != text;
         let format = self.flexible.layout().format();
-        if has_markers && format != Format::Json {
+        if has_markers && (format != Format::Json || has_dollar_before_marker(text)) {
             return Ok(None);
         }
         let unmarked = unmark_json(&format.to_json(text.to_owned())?, self.keeps_own_references);
@@ -206,7 +209,6 @@ impl<'p> Previewer<'p> {
             Unknown::UnsetPlaceholder,
             Unknown::SetPlaceholder,
             Unknown::EmptyWhenComputed,
-            Unknown::Empty,
         ] {
             match self.attempt(way, &mut unknown) {
                 Ok(preview) if preview.gaps.is_empty() => return Ok(preview),
@@ -239,32 +241,47 @@ impl<'p> Previewer<'p> {
             if !self.known.contains_key(name) {
                 unknown.insert(name.to_owned());
             }
-            self.variable(name, way, way != Unknown::Empty)
+            self.variable(name, way)
         };
         let options = RenderOptions {
             placeholders_are_empty: way == Unknown::UnsetPlaceholder,
             ..RenderOptions::default()
         };
         let rendered = self.flexible.render(self.files, &mut variables, &options)?;
-        let document = match self.flexible.layout().format() {
-            Format::Json => unmark_json(&rendered.text, self.keeps_own_references).text,
-            format => format.to_json(unmark_text(&rendered.text))?,
-        };
-        Format::Json.parse(&document)?;
+        let document = self.document(&rendered.text)?;
         // A variable whose value would end up in the document must not silently be empty there.
         let is_required = |name: &&String| {
-            let is_printed =
-                self.uses.named.get(*name) == Some(&VariableUse::Printed { default: None });
-            let shows = |kind| document.contains(&reference(name, kind, None).to_string());
-            (is_printed && way != Unknown::Empty)
-                || [Kind::Text, Kind::Secret, Kind::Json]
-                    .into_iter()
-                    .any(shows)
+            let shows = |kind| {
+                rendered
+                    .text
+                    .contains(&marker(&reference(name, kind, None)))
+            };
+            self.uses.named.get(*name) == Some(&VariableUse::Printed { default: None })
+                || [Kind::Text, Kind::Secret].into_iter().any(shows)
         };
         let mut required: BTreeSet<String> = read.iter().filter(is_required).cloned().collect();
-        if way == Unknown::UnsetPlaceholder {
-            let candidates = read.difference(&required).cloned().collect();
-            required.extend(self.transformed(candidates, &rendered.text, &options));
+        let is_unknown = |name: &&String| {
+            let is_printed = matches!(
+                self.uses.named.get(*name),
+                Some(VariableUse::Printed { .. })
+            );
+            is_name(name) && !is_printed && !self.known.contains_key(*name)
+        };
+        let candidates: Vec<&String> = read.difference(&required).filter(is_unknown).collect();
+        if !candidates.is_empty() {
+            let probe = Probe {
+                text: &rendered.text,
+                document: &Format::Json.parse(&document)?,
+                shows_defaults: way == Unknown::UnsetPlaceholder,
+                render_with: &|name, value| self.render_with(way, &options, name, value),
+                parse: &|text| Format::Json.parse(&self.document(text).ok()?).ok(),
+            };
+            let is_repeatable = probe.is_repeatable();
+            let probed = candidates.into_iter().take(MAX_PROBED_VARIABLES);
+            let found = probed.filter(|name| {
+                (is_repeatable && probe.is_transformed(name)) || probe.enables_protection(name)
+            });
+            required.extend(found.cloned().collect::<Vec<_>>());
         }
         Ok(Preview {
             required_on_nodes: Some(required),
@@ -276,41 +293,44 @@ impl<'p> Previewer<'p> {
         })
     }
 
-    /// The `candidates` whose value reaches `text` without a recognisable placeholder. After `b64enc` or `trunc` the text changes when
-    /// the variable is empty instead; after `int` or `fromJson` it has a zero value where a number would stand.
-    fn transformed(
-        &self,
-        mut candidates: Vec<String>,
-        text: &str,
-        options: &RenderOptions,
-    ) -> Vec<String> {
-        let way = Unknown::UnsetPlaceholder;
-        let render_with = |probed: &str, value: &str| {
-            let mut variables = |name: &str| {
-                if name == probed {
-                    Variable::Plain(value.to_owned())
-                } else {
-                    self.variable(name, way, true)
-                }
-            };
-            let rendered = self.flexible.render(self.files, &mut variables, options);
-            rendered.ok().map(|it| it.text)
+    /// The preview's document for a text that was rendered with markers.
+    fn document(&self, text: &str) -> Result<String, FormatError> {
+        let value_of = |marker: &str| match parts(&text_reference(marker)).as_slice() {
+            [Part::Reference(it)] => {
+                let known = self.known.get(it.name).map(String::as_str);
+                known.or(it.default).unwrap_or_default().to_owned()
+            }
+            _ => String::new(),
         };
-        candidates
-            .retain(|name| matches!(self.variable(name, way, true), Variable::Placeholder(_)));
-        // A template whose output is not repeatable says nothing this way.
-        if candidates.is_empty() || render_with("", "").as_deref() != Some(text) {
-            return Vec::new();
-        }
-        candidates.truncate(MAX_PROBED_VARIABLES);
-        candidates.retain(|name| {
-            render_with(name, "").as_deref() != Some(text)
-                || render_with(name, PROBE).is_some_and(|it| has_zero_for_probe(text, &it))
-        });
-        candidates
+        let marked = MarkedText {
+            text,
+            format: self.flexible.layout().format(),
+            keeps_own_references: self.keeps_own_references,
+            value_of: &value_of,
+        };
+        marked.to_json()
     }
 
-    fn variable(&self, name: &str, way: Unknown, marks_printed: bool) -> Variable {
+    /// The preview's text if the variable `changed` had this value.
+    fn render_with(
+        &self,
+        way: Unknown,
+        options: &RenderOptions,
+        changed: &str,
+        value: &str,
+    ) -> Option<String> {
+        let mut variables = |name: &str| {
+            if name == changed {
+                Variable::Plain(value.to_owned())
+            } else {
+                self.variable(name, way)
+            }
+        };
+        let rendered = self.flexible.render(self.files, &mut variables, options);
+        rendered.ok().map(|it| it.text)
+    }
+
+    fn variable(&self, name: &str, way: Unknown) -> Variable {
         let known = self.known.get(name);
         let marker_with = |default: Option<&str>| {
             let is_secret = is_secret_variable(name) && default.is_none() && known.is_none();
@@ -318,7 +338,7 @@ impl<'p> Previewer<'p> {
             marker(&reference(name, kind, default))
         };
         match (self.uses.named.get(name), known) {
-            (Some(VariableUse::Printed { default }), _) if marks_printed && is_name(name) => {
+            (Some(VariableUse::Printed { default }), _) if is_name(name) => {
                 Variable::Plain(marker_with(default.as_deref()))
             }
             (_, Some(value)) => Variable::Plain(value.clone()),
@@ -330,17 +350,6 @@ impl<'p> Previewer<'p> {
             _ => Variable::Plain(String::new()),
         }
     }
-}
-
-/// Whether `text` is `probed` with `0` or `null` in place of each [`PROBE`]. Any other difference is a default or a branch.
-fn has_zero_for_probe(text: &str, probed: &str) -> bool {
-    let mut pieces = probed.split(PROBE);
-    let start = text.strip_prefix(pieces.next().unwrap_or_default());
-    let rest = pieces.fold(start, |rest, piece| {
-        let mut zeros = ["0", "null"].into_iter();
-        zeros.find_map(|zero| rest?.strip_prefix(zero)?.strip_prefix(piece))
-    });
-    text != probed && rest == Some("")
 }
 
 fn unmark_gap(mut gap: Gap) -> Gap {

@@ -38,6 +38,8 @@ pub struct Resolved {
     pub document: Vec<u8>,
     /// Each with its reference.
     pub secrets: BTreeMap<String, String>,
+    /// Whether this node's values shaped the document, so that an edited copy cannot be turned back into a version.
+    pub(crate) is_rendered: bool,
     manifest: Manifest,
     /// Every value that was changed: where it stands, what it became and what it was.
     changed: Vec<(String, Value, String)>,
@@ -162,6 +164,7 @@ pub(crate) fn resolve_value(
         members.shift_remove(KEY);
     }
     let mut resolved = Resolved {
+        is_rendered: manifest.render.is_some(),
         manifest: manifest.clone(),
         ..Resolved::default()
     };
@@ -198,7 +201,7 @@ impl Resolved {
     /// # Errors
     /// The copy is no JSON, or was rendered from a template on this node.
     pub fn put_back(&self, edited: &[u8]) -> Result<Vec<u8>, String> {
-        if self.manifest.render.is_some() {
+        if self.is_rendered {
             return Err("this node rendered its file from the version's template, so the edit cannot be adopted: make it in the template (`config export --dir DIR`), and publish that".into());
         }
         let mut root: Value = serde_json::from_slice(edited).map_err(|error| error.to_string())?;

@@ -6,7 +6,9 @@ use krakend_document::missing_protections;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::flexible::MIN_SECRET_BYTES;
 use crate::node_rendering::refuse;
+use crate::references::{Part, parts};
 use crate::resolve::resolve_value;
 use crate::{FileRef, Given, Kind, Layout, Machine, Manifest, Reference, Resolved, hide, resolve};
 
@@ -43,7 +45,15 @@ impl TemplateRecord {
             record: self,
             machine,
         };
-        let resolved = resolve(document, manifest, &machine)?;
+        let resolved = match machine.paste(document, manifest) {
+            Some(pasted) => {
+                let mut resolved = resolve_value(pasted.document, manifest, &machine)?;
+                resolved.secrets.extend(pasted.secrets);
+                resolved.is_rendered = true;
+                resolved
+            }
+            None => resolve(document, manifest, &machine)?,
+        };
         let parse =
             |text: &[u8]| serde_json::from_slice::<Value>(text).map_err(|it| it.to_string());
         let no_defaults = BTreeMap::new();
@@ -71,6 +81,64 @@ pub(crate) fn require_protections(preview: &Value, document: &Value) -> Result<(
 struct TemplateMachine<'m> {
     record: &'m TemplateRecord,
     machine: &'m dyn Machine,
+}
+
+/// A document into whose text values were pasted.
+struct Pasted {
+    document: Value,
+    /// Each with its reference.
+    secrets: BTreeMap<String, String>,
+}
+
+impl TemplateMachine<'_> {
+    /// Pastes the values that reach beyond their reference into the JSON text, as KrakenD does: `a","b` is two items of a list.
+    /// `None` if there are none, or if the result is no JSON; a quote is then part of its value.
+    fn paste(&self, document: &[u8], manifest: &Manifest) -> Option<Pasted> {
+        let original = std::str::from_utf8(document).ok()?;
+        let mut text = original.to_owned();
+        let mut secrets = BTreeMap::new();
+        let mut seen = BTreeSet::new();
+        for part in parts(original) {
+            let Part::Reference(reference) = part else {
+                continue;
+            };
+            let written = reference.to_string();
+            if !self.record.unquoted_variables.contains(reference.name)
+                || !seen.insert(written.clone())
+            {
+                continue;
+            }
+            let Some(given) = self.value_or_default(&reference, manifest) else {
+                continue;
+            };
+            let (pattern, alone) = match reference.kind {
+                Kind::Json => (format!("\"{written}\""), given.value.clone()),
+                Kind::Text | Kind::Secret => (written.clone(), format!("\"{}\"", given.value)),
+            };
+            let is_contained = serde_json::from_str::<Value>(&alone).is_ok()
+                || (reference.kind != Kind::Json && !given.value.contains('"'));
+            if !is_contained {
+                text = text.replace(&pattern, &given.value.replace("${", "$${"));
+                // The gateway sees the pieces between the quotes, and may log one of them.
+                let pieces = given.value.split('"').filter(|_| given.is_secret);
+                let pieces = pieces.filter(|it| it.len() >= MIN_SECRET_BYTES);
+                secrets.extend(pieces.map(|it| (it.to_owned(), written.clone())));
+            }
+        }
+        let document = (text != original).then(|| serde_json::from_str(&text).ok())??;
+        Some(Pasted { document, secrets })
+    }
+
+    fn value_or_default(&self, reference: &Reference<'_>, manifest: &Manifest) -> Option<Given> {
+        let is_empty = || self.machine.environment(reference.name).is_some();
+        self.machine.value(reference).ok()?.or_else(|| {
+            let default = manifest.variables.as_ref()?.get(reference.name)?;
+            (!is_empty()).then(|| Given {
+                value: default.clone(),
+                is_secret: false,
+            })
+        })
+    }
 }
 
 impl Machine for TemplateMachine<'_> {

@@ -42,7 +42,17 @@ struct Published {
 
 /// Publishes `main` from a machine with this environment.
 fn publish(main: &str, environment: Variables<'_>) -> Result<Published, PreviewError> {
+    publish_as("krakend.json", main, environment)
+}
+
+/// The same for a template whose result has the format of the file `output`.
+fn publish_as(
+    output: &str,
+    main: &str,
+    environment: Variables<'_>,
+) -> Result<Published, PreviewError> {
     let layout = Layout {
+        output: Some(output.into()),
         main: "krakend.tmpl".into(),
         settings: Some("settings".into()),
         ..Layout::default()
@@ -56,7 +66,7 @@ fn publish(main: &str, environment: Variables<'_>) -> Result<Published, PreviewE
     let flexible = Flexible::load(&layout, main, &sources)?;
     let lookup = |name: &str| Some(environment.iter().find(|it| it.0 == name)?.1.to_owned());
     let previewer = Previewer::new(&flexible, &sources, &BTreeMap::new(), &lookup, false)?;
-    let is_plain = previewer.computed().is_empty() && previewer.knows_all_computed();
+    let is_plain = previewer.references_are_exact() && previewer.knows_all_computed();
     let once = is_plain.then(|| previewer.with_references()).transpose()?;
     let preview = once.flatten().map_or_else(|| previewer.for_nodes(), Ok)?;
     let manifest = Manifest {
@@ -287,4 +297,90 @@ fn a_publishers_password_stays_out_of_the_version_under_its_short_names() {
             "{name}"
         );
     }
+}
+
+#[test]
+fn a_printed_variable_is_required_wherever_it_stands_in_any_format() {
+    for (output, main, value, expected) in [
+        (
+            "a.yml",
+            r#"l: [{{ env "X" }}]"#,
+            "a, b",
+            json!({"l": ["a", "b"]}),
+        ),
+        (
+            "a.yml",
+            "l: 1\n{{ env \"X\" }}\nn: 2",
+            "m: 3",
+            json!({"l": 1, "m": 3, "n": 2}),
+        ),
+        (
+            "a.toml",
+            r#"l = [{{ env "X" }}]"#,
+            "1, 2",
+            json!({"l": [1, 2]}),
+        ),
+        (
+            "a.json",
+            r#"{ {{ env "X" }} }"#,
+            r#""l": 1"#,
+            json!({"l": 1}),
+        ),
+        ("a.json", r#"{"l": {{ env "X" }}0}"#, "1", json!({"l": 10})),
+        (
+            "a.json",
+            r#"{"l": "${{ env "X" }}"}"#,
+            "1",
+            json!({"l": "$1"}),
+        ),
+        (
+            "a.json",
+            r#"{{ if not (env "Y") }}{{ fail "set Y" }}{{ end }}{"l": "{{ env "X" | b64enc }}"}"#,
+            "a",
+            json!({"l": "YQ=="}),
+        ),
+    ] {
+        let published = publish_as(output, main, &[]).expect(main);
+        assert_eq!(
+            published.on(&[("X", value), ("Y", "1")]),
+            Ok(expected),
+            "{main}"
+        );
+        let error = published.on(&[("Y", "1")]).expect_err(main);
+        assert!(error.contains("X is not set"), "{error}");
+    }
+}
+
+#[test]
+fn a_variable_that_switches_a_protection_on_is_required() {
+    for namespaces in [
+        r#"{{ if env "X" }}"auth/validator": {"alg": "RS256"}{{ end }}"#,
+        r#""auth/validator": {"roles": [{{ range splitList "," (env "X") }}{{ if . }}"{{ . }}"{{ end }}{{ end }}]}"#,
+    ] {
+        let published = publish(&with_namespaces(namespaces), &[]).expect(namespaces);
+        let error = published.on(&[]).expect_err(namespaces);
+        assert!(error.contains("X is not set"), "{error}");
+        assert!(published.on(&[("X", "admin")]).is_ok());
+    }
+}
+
+#[test]
+fn a_value_that_reaches_beyond_its_reference_is_read_as_krakend_reads_it() {
+    let main =
+        r#"{"deny": ["{{ env "F" }}"], "n": {{ env "N" }}, "quoted": {{ env "Q" | quote }}}"#;
+    let published = publish(main, &[]).expect("published");
+    assert_eq!(published.manifest.render, None);
+    let node = [
+        ("F", r#"ssn","${N}"#),
+        ("N", r#"1, "m": 2"#),
+        ("Q", r#"a","b"#),
+    ];
+    let expected = json!({"deny": ["ssn", "${N}"], "n": 1, "m": 2, "quoted": r#"a","b"#});
+    assert_eq!(published.on(&node), Ok(expected));
+    let lone_quote = published.on(&[("F", "a\"b"), ("N", "1"), ("Q", "q")]);
+    assert_eq!(lone_quote.expect("filled in")["deny"], json!(["a\"b"]));
+
+    let both = r#"{"raw": "{{ env "A" }}", "quoted": {{ env "A" | quote }}}"#;
+    let rendered = publish(both, &[]).expect("published").on(&[("A", r"1\n2")]);
+    assert_eq!(rendered, Ok(json!({"raw": "1\n2", "quoted": r"1\n2"})));
 }

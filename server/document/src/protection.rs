@@ -10,8 +10,9 @@ use crate::{is_protecting, short_namespace};
 /// Namespaces with a protecting prefix whose absence lets no further request through.
 const HARMLESS_WHEN_ABSENT: [&str; 3] =
     ["security/cors", "qos/http-cache", "auth/client-credentials"];
-/// Options without which a token check or a rate limit admits more.
-const RESTRICTING_OPTIONS: [&str; 6] = [
+/// Options without which a token check, a host check or a rate limit admits more.
+const RESTRICTING_OPTIONS: [&str; 7] = [
+    "allowed_hosts",
     "roles",
     "scopes",
     "audience",
@@ -135,6 +136,14 @@ fn compare(location: &str, preview: &Value, rendering: &Value, missing: &mut Vec
             None => format!("{:?} of {location}", protection.name),
         });
     }
+    let deleted = deleted_fields(rendering);
+    for field in deleted_fields(preview) {
+        if !deleted.iter().any(|it| matches(field, it)) {
+            missing.push(format!(
+                "the deletion of {field:?} in \"flatmap_filter\" of {location}"
+            ));
+        }
+    }
     let denied = denied_fields(rendering);
     // Without any, the whole filter was reported above.
     for field in denied_fields(preview)
@@ -145,6 +154,18 @@ fn compare(location: &str, preview: &Value, rendering: &Value, missing: &mut Vec
             missing.push(format!("{field:?} in \"deny\" of {location}"));
         }
     }
+}
+
+/// The fields that a `flatmap_filter` deletes.
+fn deleted_fields(owner: &Value) -> Vec<&str> {
+    let extra = member(owner, "extra_config").and_then(Value::as_object);
+    let namespaces = extra.into_iter().flatten();
+    let proxy = namespaces.filter(|(name, _)| short_namespace(name) == "proxy");
+    let operations = proxy.flat_map(|(_, options)| objects(options, "flatmap_filter"));
+    let deletions = operations.filter(|operation| text(operation, "type") == "del");
+    let arguments = deletions.flat_map(|operation| objects(operation, "args"));
+    let fields = arguments.filter_map(Value::as_str);
+    fields.filter(|field| !field.is_empty()).collect()
 }
 
 fn denied_fields(owner: &Value) -> Vec<&str> {
@@ -283,6 +304,20 @@ mod tests {
         ] {
             assert_eq!(missing_protections(&preview, &denying(fields)), expected);
         }
+    }
+
+    #[test]
+    fn a_field_that_is_no_longer_deleted_is_a_loss() {
+        let deleting = |fields: Value| {
+            let filter = json!([{"type": "del", "args": fields}]);
+            service("/a", json!({"proxy": {"flatmap_filter": filter}}))
+        };
+        let preview = deleting(json!(["ssn"]));
+        assert!(missing_protections(&preview, &deleting(json!(["pin", "ssn"]))).is_empty());
+        assert_eq!(
+            missing_protections(&preview, &service("/a", json!({}))),
+            ["the deletion of \"ssn\" in \"flatmap_filter\" of endpoint GET /a"]
+        );
     }
 
     #[test]

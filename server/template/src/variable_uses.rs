@@ -14,6 +14,8 @@ pub struct VariableUses {
     pub named: BTreeMap<String, VariableUse>,
     /// The variables that some action prints through `quote` or `toJson`.
     pub quoted: BTreeSet<String>,
+    /// The variables that some action prints as they are.
+    pub unquoted: BTreeSet<String>,
     /// Whether a template calls `expandenv`, or `env` with anything but a string literal.
     pub has_computed_names: bool,
 }
@@ -65,7 +67,11 @@ impl VariableUses {
                         default,
                         is_quoted,
                     }) => {
-                        self.quoted.extend(is_quoted.then(|| name.to_owned()));
+                        if is_quoted {
+                            self.quoted.insert(name.to_owned());
+                        } else {
+                            self.unquoted.insert(name.to_owned());
+                        }
                         self.record(name, VariableUse::Printed { default });
                     }
                     None => self.visit_pipeline(&action.pipe),

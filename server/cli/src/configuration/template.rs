@@ -139,7 +139,7 @@ impl TemplateRequest<'_> {
     /// Nodes render only where they must, so that other bundles stay readable for every node.
     async fn preview(&self, previewer: &Previewer<'_>) -> Result<Preview, PreviewError> {
         let renders_once = previewer.knows_all_computed()
-            && (previewer.computed().is_empty() || !self.nodes_can_render().await);
+            && (previewer.references_are_exact() || !self.nodes_can_render().await);
         let once = renders_once.then(|| previewer.with_references());
         once.transpose()?
             .flatten()
