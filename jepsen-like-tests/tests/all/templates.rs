@@ -371,3 +371,21 @@ async fn a_misspelt_protection_is_published_only_on_request_and_then_no_obstacle
     document["endpoints"][0]["extra_config"] = misspelt;
     staged.publish(&document, "", 1).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_override_that_cancels_a_field_filter_stops_the_rollout() -> Result<()> {
+    let mut staged = Staged::start(1).await?;
+    let environment = [("KRAKEND_OUTPUT_ENCODING", "no-op")];
+    staged.pool.restart_with(1, &environment).await?;
+    staged.pool.all_joined(LIMIT).await?;
+    let repository = Repository::new(&staged, "gateway");
+    repository.write_main("", r#"{{ "filtered" }}", "deny": ["name"], "group": ""#)?;
+    let output = repository
+        .config("publish --wait --canary 1", &[], 3)
+        .await?;
+    ensure!(
+        output.contains("node-2") && output.contains("deny"),
+        "{output}"
+    );
+    Ok(())
+}

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 
 use crate::applier::download::{self, DownloadError};
 use crate::orders::Wanted;
-use crate::runtime::Refusal;
+use crate::runtime::{Overrides, Refusal};
 use crate::settings::Settings;
 use crate::{conceal, disk, flexible, ineffective};
 
@@ -28,6 +28,7 @@ pub struct Bundles {
     variables: BTreeMap<String, String>,
     secrets_dir: Option<PathBuf>,
     krakend_bin: Option<PathBuf>,
+    overrides: Overrides,
 }
 
 /// A version as its gateway gets it.
@@ -73,14 +74,14 @@ impl Ready {
     /// # Errors
     /// Why there is no such document.
     pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, String> {
-        if let Some(output) = &self.flexible {
-            let text = String::from_utf8_lossy(&edited).into_owned();
-            edited = krakend_bundle::hide(text, &output.secrets).into_bytes();
+        if let Some(resolved) = &self.resolved {
+            edited = resolved.put_back(&edited)?;
         }
-        match &self.resolved {
-            Some(resolved) => resolved.put_back(&edited),
-            None => Ok(edited),
-        }
+        let Some(output) = &self.flexible else {
+            return Ok(edited);
+        };
+        let substitutions = output.substitutions(&String::from_utf8_lossy(&self.published));
+        substitutions.restore(&edited).map_err(|it| it.to_string())
     }
 }
 
@@ -89,7 +90,7 @@ fn refusal(text: String) -> Refusal {
 }
 
 impl Bundles {
-    pub fn new(settings: &Settings) -> Self {
+    pub fn new(settings: &Settings, overrides: Overrides) -> Self {
         let directory = settings.data_dir.join("files");
         Self {
             // KrakenD may run in another directory.
@@ -97,7 +98,12 @@ impl Bundles {
             variables: settings.variables.clone(),
             secrets_dir: settings.secrets_dir.clone(),
             krakend_bin: settings.krakend_bin.clone(),
+            overrides,
         }
+    }
+
+    pub fn overrides(&self) -> &Overrides {
+        &self.overrides
     }
 
     /// By content, so versions share what is the same. The name's end stays, for those who read errors.
@@ -173,8 +179,12 @@ impl Bundles {
             };
             ready.resolved = Some(Arc::new(resolved));
         }
-        if ready.flexible.is_some() || manifest.is_some_and(|it| it.variables.is_some()) {
-            let found = disk::aside(|| ineffective::protections(document, ready.document()));
+        let has_own_values = ready.flexible.is_some()
+            || !self.overrides.is_empty()
+            || manifest.is_some_and(|it| it.variables.is_some());
+        if has_own_values {
+            let served = self.overrides.apply(ready.document());
+            let found = disk::aside(|| ineffective::protections(document, &served));
             for line in ineffective::describe(&found).lines() {
                 tracing::error!("NOT PROTECTED: {line}");
             }

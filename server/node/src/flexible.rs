@@ -1,5 +1,7 @@
 //! Renders a configuration as KrakenD does when `FC_ENABLE` is set: with this machine's files and environment.
 
+mod substitutions;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -11,6 +13,8 @@ use krakend_bundle::{
 };
 
 use crate::conceal;
+
+pub(crate) use substitutions::Substitutions;
 
 /// The programs' own credentials, which no configuration may read.
 pub(crate) const CREDENTIALS: [&str; 3] = [
@@ -38,6 +42,19 @@ pub(crate) struct Output {
     pub warnings: Vec<String>,
     /// Each secret with the action that prints it.
     pub secrets: BTreeMap<String, String>,
+}
+
+impl Output {
+    /// What rendering changed in `template`.
+    pub fn substitutions(&self, template: &str) -> Substitutions {
+        let environment = krakend_settings::variables().map(|(_, value)| value);
+        Substitutions::new(
+            template,
+            &self.text,
+            self.secrets.keys().cloned(),
+            environment,
+        )
+    }
 }
 
 /// Renders `text`, the layout's main file. Functions that only a real KrakenD has are handed to one, preferably `krakend`. Blocks.

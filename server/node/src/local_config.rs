@@ -2,7 +2,6 @@
 
 mod reload;
 
-use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -13,7 +12,7 @@ use krakend_document::{Format, FormatError};
 use krakend_gateway::{Report, Severity, Summary};
 use krakend_settings::TextError;
 
-use crate::flexible::{self, TemplateError};
+use crate::flexible::{self, Substitutions, TemplateError};
 
 pub use reload::LocalFile;
 pub(crate) use reload::naming;
@@ -40,8 +39,8 @@ pub(crate) struct LocalConfig {
     /// The file as a version could hold it; `None` for a template that is not JSON itself.
     pub publishable: Option<Vec<u8>>,
     pub gaps: Vec<Gap>,
-    /// Each secret that the template filled in, with the action that prints it.
-    pub secrets: BTreeMap<String, String>,
+    /// Present if rendering changed the file.
+    pub substitutions: Option<Substitutions>,
     warnings: Vec<String>,
     /// Whether line numbers in `document` are those of the file.
     is_verbatim: bool,
@@ -68,6 +67,7 @@ impl LocalConfig {
                 .try_for_each(|path| write_output(path.as_ref(), &output.text))?;
         }
         let is_rendered = output.text != text;
+        let substitutions = is_rendered.then(|| output.substitutions(&text));
         let document = format.to_json(output.text)?;
         let publishable = if is_rendered {
             Format::Json.parse(&text).is_ok().then(|| text.clone())
@@ -79,7 +79,7 @@ impl LocalConfig {
             document: document.into_bytes(),
             publishable: publishable.map(String::into_bytes),
             gaps: output.gaps,
-            secrets: output.secrets,
+            substitutions,
             warnings: output.warnings,
         })
     }

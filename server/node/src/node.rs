@@ -72,7 +72,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     let local = local_file(&settings)?;
     let local_config = local.as_ref().and_then(|file| file.current());
     let local_document = local_config.as_ref().map(|it| it.document.as_slice());
-    let bundles = Bundles::new(&settings);
+    let bundles = Bundles::new(&settings, Overrides::from_environment()?);
     let runtime = start_gateway(&settings, (&store, &bundles), local_document).await?;
     let applier = Arc::new(Applier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(Totals::default());
@@ -348,7 +348,7 @@ async fn start_gateway(
     let chosen = last.and_then(|good| good.engine);
     let last = last.and_then(|good| store.document(&good.digest, &good.body_sha256));
     let last = last.and_then(|document| bundles.ready(&Arc::new(document)).ok());
-    let overrides = Overrides::from_environment()?;
+    let overrides = bundles.overrides().clone();
     let first = last
         .as_ref()
         .map(Ready::document)

@@ -248,7 +248,7 @@ impl Engine {
             None => {
                 let statistics = &self.shared.statistics;
                 let series = statistics.endpoint(NO_ROUTE, parts.method.as_str());
-                let message = json!({"message": "this gateway has no configuration yet; publish one for its fleet"});
+                let message = json!({"message": "this gateway has no configuration that it can serve; publish one for its fleet, or see the node's log"});
                 let response = render::json(StatusCode::SERVICE_UNAVAILABLE, &Json::of(&message));
                 counted(response, Recorder::new(series, Instant::now()))
             }

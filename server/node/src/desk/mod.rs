@@ -219,8 +219,10 @@ impl Desk {
             return Ok(source);
         };
         let merged = self.runtime.source_of(edited, Some(&source))?;
-        let merged = String::from_utf8_lossy(&merged).into_owned();
-        Ok(krakend_bundle::hide(merged, &local.secrets).into_bytes())
+        match &local.substitutions {
+            Some(substitutions) => substitutions.restore(&merged).map_err(|it| it.to_string()),
+            None => Ok(merged),
+        }
     }
 }
 

@@ -52,7 +52,8 @@ impl LocalFile {
     /// Logs what is doubtful in the current content, for the gateway that `runtime` runs.
     pub(crate) fn log_warnings(&self, runtime: &dyn Runtime) {
         if let Some(config) = self.current() {
-            config.log_warnings(&self.path, &check(&config.document, strictness(runtime)));
+            let document = runtime.overrides().apply(&config.document);
+            config.log_warnings(&self.path, &check(&document, strictness(runtime)));
         }
     }
 
@@ -79,7 +80,7 @@ impl LocalFile {
 
     async fn try_reload(&self, runtime: &dyn Runtime) -> Result<(), ReloadError> {
         let config = self.read()?;
-        let regressions = self.regressions(&config, strictness(runtime));
+        let regressions = self.regressions(&config, runtime);
         if !regressions.is_empty() {
             return Err(ReloadError::Unsafe(regressions));
         }
@@ -92,7 +93,7 @@ impl LocalFile {
     }
 
     /// The gaps and ineffective protections of `next` that the current content does not have.
-    fn regressions(&self, next: &LocalConfig, strictness: Strictness) -> Vec<String> {
+    fn regressions(&self, next: &LocalConfig, runtime: &dyn Runtime) -> Vec<String> {
         let current = self.current();
         let known_gaps = current.as_ref().map_or(&[][..], |it| &it.gaps);
         // Line numbers move with every edit, so gaps are matched by file and kind, each at most once.
@@ -106,11 +107,12 @@ impl LocalFile {
         let mut reasons: Vec<String> = gaps.map(ToString::to_string).collect();
         let known = current
             .as_ref()
-            .map(|it| unprotected(&it.document))
+            .map(|it| unprotected(&runtime.overrides().apply(&it.document)))
             .unwrap_or_default();
-        let added = &unprotected(&next.document) - &known;
+        let document = runtime.overrides().apply(&next.document);
+        let added = &unprotected(&document) - &known;
         if !added.is_empty() {
-            let findings = check(&next.document, strictness).findings;
+            let findings = check(&document, strictness(runtime)).findings;
             let findings = findings.iter().filter(|it| added.contains(&it.subject));
             reasons.extend(findings.map(ToString::to_string));
             if reasons.is_empty() {

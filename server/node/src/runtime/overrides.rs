@@ -65,6 +65,10 @@ impl Overrides {
         Ok(overrides)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Adds what `run -d` does.
     pub fn open_debug_endpoint(&mut self) {
         self.0.push(Override {
@@ -100,7 +104,7 @@ impl Overrides {
     /// The document with the overrides. They are appended as members, which win over earlier ones of the same name, so that
     /// findings keep their line numbers. What is no JSON object is left for the gateway's check.
     pub fn apply<'d>(&self, document: &'d [u8]) -> Cow<'d, [u8]> {
-        let parsed = (!self.0.is_empty()).then(|| serde_json::from_slice(document).ok());
+        let parsed = (!self.is_empty()).then(|| serde_json::from_slice(document).ok());
         let (Some(Value::Object(root)), Some(body)) = (
             parsed.flatten(),
             document.trim_ascii_end().strip_suffix(b"}"),
