@@ -13,6 +13,25 @@ pub(crate) fn marker(reference: &Reference<'_>) -> String {
     reference.to_string().replacen("${", MARK, 1)
 }
 
+/// Closes the markers that a function such as `trunc` has cut off, which would otherwise swallow the text up to the next brace.
+pub(crate) fn close_cut_markers(text: &str) -> String {
+    let mut pieces = text.split(MARK);
+    let mut closed = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let rest =
+            piece.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "_-.:".contains(it));
+        let has_default = piece[..piece.len() - rest.len()].contains(":-");
+        closed += MARK;
+        if has_default || rest.starts_with('}') {
+            closed += piece;
+        } else {
+            closed += "computed}";
+            closed += rest;
+        }
+    }
+    closed
+}
+
 /// Each marker in `text`, with its braces.
 pub(crate) fn distinct_markers(text: &str) -> BTreeSet<&str> {
     let starts = text.match_indices(MARK).map(|(start, _)| &text[start..]);

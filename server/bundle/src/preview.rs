@@ -16,7 +16,8 @@ use crate::flexible::{
     is_trivial_value,
 };
 use crate::markers::{
-    has_dollar_before_marker, marker, references_suffice, text_reference, unmark_json, unmark_text,
+    close_cut_markers, has_dollar_before_marker, marker, references_suffice, text_reference,
+    unmark_json, unmark_text,
 };
 use crate::preview_document::MarkedText;
 use crate::references::{Part, is_name, parts};
@@ -303,7 +304,7 @@ impl<'p> Previewer<'p> {
             _ => String::new(),
         };
         let marked = MarkedText {
-            text,
+            text: &close_cut_markers(text),
             format: self.flexible.layout().format(),
             keeps_own_references: self.keeps_own_references,
             value_of: &value_of,

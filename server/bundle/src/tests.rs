@@ -273,6 +273,11 @@ fn a_variable_is_required_however_it_is_transformed_unless_it_has_a_default() {
         (r#"env "X" | splitList "," | compact | toJson"#, true),
         (r#"env "X" | b64enc | quote"#, true),
         (r#"env "X" | lower | quote"#, true),
+        (r#"env "X" | trunc 4 | quote"#, true),
+        (
+            r#"env "Y" | default "y" | trunc 4 | cat (env "X" | default "") | quote"#,
+            false,
+        ),
         (r#"env "X" | int"#, true),
         (r#"env "X" | float64"#, true),
         (r#"env "X" | fromJson | toJson"#, true),
