@@ -1,4 +1,4 @@
-//! The Debian packages on a fresh Debian: installed, served with, upgraded, removed, purged.
+//! The Debian packages on a fresh Debian, beside KrakenD's: installed, served with, upgraded, removed, purged.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -135,6 +135,19 @@ impl Machine {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         self.run(&words)?;
         Ok(std::fs::remove_dir_all(to)?)
+    }
+
+    /// Installs or upgrades a stand-in for KrakenD's package.
+    fn install_krakend(&self) -> Result<()> {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/e2e/krakend-deb.sh");
+        said(Command::new(script).arg(self.root.join("krakend.deb")))?;
+        self.run(&["dpkg", "--force-unsafe-io", "--install", "/krakend.deb"])?;
+        Ok(std::fs::remove_file(self.root.join("krakend.deb"))?)
+    }
+
+    /// The ids of the user and the group that the units name.
+    fn account(&self) -> Result<String> {
+        self.run(&["sh", "-ec", "id -u krakend; getent group krakend"])
     }
 
     /// What systemd was asked to start and stop since the last call.
@@ -275,6 +288,7 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
     let machine = machine(dir.path(), &lab)?;
     let before = machine.files()?;
 
+    machine.install_krakend()?;
     machine.install(&packages(dir.path(), "0.0.1-1")?)?;
     // A manager runs without settings. A node does not.
     ensure!(machine.asked()? == orders(&["start krakend-cluster-manager"]));
@@ -286,6 +300,8 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
     machine.run(&["chmod", "600", &format!("/{JOIN_TOKEN}")])?;
     let mut settings = std::fs::read_to_string(machine.root.join(SETTINGS))?;
     settings += "seed: 127.0.0.1:7000\ngossip_listen: 0.0.0.0:7010\n";
+    // The stand-in for KrakenD cannot serve.
+    settings += "gateway: embedded\n";
     std::fs::write(machine.root.join(SETTINGS), &settings)?;
     machine.run(&["systemctl", "preset", "krakend-node.service"])?;
     let mut node = machine.start(NODE)?;
@@ -305,13 +321,22 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
         Ok(nodes[0]["id"].to_string())
     };
 
-    machine.install(&packages(dir.path(), "0.0.2-1")?)?;
-    let restarted = ["restart krakend-cluster-manager", "restart krakend-node"];
-    ensure!(machine.asked()? == orders(&restarted));
+    // No process may run as the user, or `deluser` leaves it alone.
     for process in [&mut node, &mut manager] {
         process.terminate()?;
         process.wait(LIMIT).await?;
     }
+    let account = machine.account()?;
+    machine.install_krakend()?;
+    ensure!(machine.account()? == account, "after KrakenD's upgrade");
+    for action in ["--remove", "--purge"] {
+        machine.run(&["dpkg", action, "krakend"])?;
+        ensure!(machine.account()? == account, "after {action} of KrakenD");
+    }
+
+    machine.install(&packages(dir.path(), "0.0.2-1")?)?;
+    let restarted = ["restart krakend-cluster-manager", "restart krakend-node"];
+    ensure!(machine.asked()? == orders(&restarted));
     let (mut manager, mut node) = (machine.start(MANAGER)?, machine.start(NODE)?);
     machine.answers(9897, "/readyz").await?;
     machine.answers(8080, "/alive").await?;

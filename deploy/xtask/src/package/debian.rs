@@ -39,6 +39,7 @@ pub fn build(
         .replace("@LIBRARIES@", &libraries);
     tree.put("DEBIAN/control", control)?;
     tree.put("DEBIAN/conffiles", format!("/etc/krakend/{settings}\n"))?;
+    tree.put("DEBIAN/triggers", shipped("deploy/packages/triggers")?)?;
     for script in SCRIPTS {
         let text = shipped(&format!("deploy/packages/{script}"))?;
         tree.put_script(
