@@ -1,0 +1,116 @@
+{{- range $fleet, $values := include "krakend.fleets" . | fromYaml }}
+{{- if or $values.config $values.existingConfigMap }}
+{{- $prefix := include "krakend.name" $ }}
+{{- $context := dict "root" $ "component" "publish" "fleet" $fleet "values" $.Values.jobs }}
+{{- $source := dict "name" $values.existingConfigMap }}
+{{- if $values.config }}
+{{- $text := kindIs "string" $values.config | ternary $values.config (toPrettyJson $values.config) }}
+{{- $data := dict }}
+{{- $items := list }}
+{{- range $path, $content := merge (dict $values.configName $text) $values.files }}
+{{- /* A key cannot hold a slash. */}}
+{{- $key := replace "/" "__" $path }}
+{{- $_ := set $data $key $content }}
+{{- $items = append $items (dict "key" $key "path" $path) }}
+{{- end }}
+{{- /* Named after its content, so that no Job mounts a kubelet's cached copy of the previous one. */}}
+{{- $source = dict "name" (printf "%s-config-%s-%s" $prefix $fleet (toJson $data | sha256sum | trunc 8)) "items" $items }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $source.name }}
+  {{- include "krakend.metadata" $context | nindent 2 }}
+data: {{- toYaml $data | nindent 2 }}
+{{- end }}
+{{- $job := merge (dict "source" $source "publishArgs" $values.publishArgs) $context }}
+{{- $first := include "krakend.publishPod" (set $job "args" (list "--if-empty" "--message=First version, from Helm")) }}
+---
+# Not a hook: post-install hooks wait for ready pods, and no pod is ready before the fleet has a version.
+# A Job's pod template is immutable, so the name changes with it.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $prefix }}-first-{{ $fleet }}-{{ sha256sum $first | trunc 8 }}
+  {{- include "krakend.metadata" $context | nindent 2 }}
+spec:
+  template: {{- $first | nindent 4 }}
+{{- $rollout := $values.rollout }}
+{{- $args := list "--if-changed" "--wait" "--yes" "--message=From Helm"
+  (printf "--canary=%v" $rollout.canary)
+  (printf "--batches=%v" $rollout.batches)
+  (printf "--verify=%s" $rollout.verify)
+  (printf "--node-deadline=%s" $rollout.nodeDeadline)
+  (printf "--when-quiet=%s" $rollout.whenQuiet)
+  (printf "--on-failure=%s" $rollout.onFailure)
+  (printf "--approval=%t" $rollout.approval)
+}}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $prefix }}-publish-{{ $fleet }}
+  {{- include "krakend.metadata" $context | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-upgrade,post-rollback
+    # A failed Job stays for its log.
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  # A failed rollout is final. An evicted pod is replaced, and follows the same rollout.
+  backoffLimit: 0
+  podFailurePolicy:
+    rules:
+      - action: Ignore
+        onPodConditions: [{type: DisruptionTarget, status: "True"}]
+  template: {{- include "krakend.publishPod" (set $job "args" $args) | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{/* A pod that runs `config publish`. Takes the selector's arguments, values, source (a ConfigMap volume), args and publishArgs. */}}
+{{- define "krakend.publishPod" -}}
+{{- $container := dict "root" .root "image" .root.Values.managers.image "resources" .values.resources -}}
+metadata:
+  {{- include "krakend.podMetadata" . | nindent 2 }}
+spec:
+  {{- include "krakend.pod" . | nindent 2 }}
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  initContainers:
+    # The join secret authenticates the manager that sends the CA certificate.
+    - name: fetch-ca
+      {{- include "krakend.container" $container | nindent 6 }}
+      args:
+        - https-ca
+        - --seed={{ include "krakend.peersHost" .root }}:7000
+        - --join-secret-file=/run/secrets/krakend/join-secret
+        - --file=/tmp/https-ca.pem
+      volumeMounts:
+        - {name: secrets, mountPath: /run/secrets/krakend, readOnly: true}
+        - {name: tmp, mountPath: /tmp}
+  containers:
+    - name: publish
+      {{- include "krakend.container" $container | nindent 6 }}
+      args: {{- concat (list "config" "publish" "/etc/krakend" (printf "--fleet=%s" .fleet)) .args .publishArgs | toYaml | nindent 8 }}
+      env:
+        - name: KRAKEND_CM_SERVER
+          value: {{ include "krakend.managerAddresses" (dict "root" .root "format" "https://%s:9897") }}
+        - {name: KRAKEND_CM_CA_FILE, value: /tmp/https-ca.pem}
+        - {name: KRAKEND_CM_TOKEN_FILE, value: /run/secrets/krakend/token}
+      terminationMessagePolicy: FallbackToLogsOnError
+      volumeMounts:
+        - {name: config, mountPath: /etc/krakend, readOnly: true}
+        - {name: secrets, mountPath: /run/secrets/krakend, readOnly: true}
+        - {name: tmp, mountPath: /tmp}
+  volumes:
+    - name: config
+      configMap: {{- toYaml .source | nindent 8 }}
+    - name: secrets
+      projected:
+        defaultMode: 288 # 0440
+        sources:
+          - {{ include "krakend.fleetSecretSource" (dict "root" .root "key" "join" "fleet" .fleet "path" "join-secret") | indent 12 | trim }}
+          - {{ include "krakend.fleetSecretSource" (dict "root" .root "key" "fleetTokens" "fleet" .fleet "path" "token") | indent 12 | trim }}
+    - name: tmp
+      emptyDir: {}
+{{- end }}

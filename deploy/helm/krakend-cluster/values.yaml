@@ -1,0 +1,178 @@
+# One Deployment of gateways for each fleet, by name. Each fleet takes every key of fleetDefaults, and needs a configuration:
+#
+#   fleets:
+#     default:
+#       config: {version: 3, endpoints: [...]}
+#       replicas: 3
+fleets: {}
+
+# Prefix of all object names. Default: the release's name.
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+image:
+  # Where you pushed the two images, with any path. Empty: they are already on the machines.
+  registry: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Names of Secrets that you provide. A Job creates the others before an installation or upgrade, and never changes a key.
+existingSecret:
+  # Keys: group-secret (64 hex digits) and admin-token (at least 32 characters).
+  manager: ""
+  # One key for each fleet, named after it: the secret with which its pods join (at least 32 characters).
+  join: ""
+  # One key for each fleet, named after it: the token with which its Job publishes (at least 32 characters).
+  fleetTokens: ""
+  # Key: license. Never generated; three nodes run without one.
+  license: ""
+
+managers:
+  # Fixed at the installation.
+  replicas: 3
+  image:
+    repository: krakend-cluster-manager
+    # Default: image.tag. Set it to upgrade the managers before the gateways.
+    tag: ""
+  # Any setting of `krakend-cluster-manager --help`, such as `log_format: json`.
+  settings: {}
+  persistence:
+    size: 8Gi
+    # Empty: the cluster's default.
+    storageClass: ""
+  backups:
+    enabled: true
+    every: 1h
+    keep: 24
+    # Each manager gets a volume for the backups that it writes while it leads.
+    size: 8Gi
+    storageClass: ""
+    # A ReadWriteMany claim that all managers share instead.
+    existingClaim: ""
+  # The first manager waits for a backup instead of forming a new group.
+  restore: false
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+  podDisruptionBudget:
+    enabled: true
+    maxUnavailable: 1
+  # Empty: spread over zones and machines where possible.
+  topologySpreadConstraints: []
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
+  podLabels: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
+fleetDefaults:
+  # KrakenD's configuration, as an object or as text (--set-file).
+  config: ""
+  # Its file name, which selects the format: krakend.json, .yml, .yaml, .toml, or .tmpl for a template.
+  configName: krakend.json
+  # Files that it refers to, by relative path, such as lua/sign.lua or settings/service.json.
+  files: {}
+  # Instead of the three above: a ConfigMap whose keys are the files, krakend.json among them.
+  existingConfigMap: ""
+  # How `helm upgrade` and `helm rollback` roll a changed configuration out; flags of `config publish`.
+  rollout:
+    canary: 1
+    batches: rest
+    verify: 1m
+    nodeDeadline: 1m
+    whenQuiet: proceed
+    onFailure: roll-back
+    approval: false
+  # More flags for every publication, such as --variables or --allow-warnings.
+  publishArgs: []
+
+  replicas: 3
+  autoscaling:
+    enabled: false
+    minReplicas: 3
+    maxReplicas: 10
+    targetCPUUtilizationPercentage: 70
+  image:
+    repository: krakend-node
+    # Default: image.tag.
+    tag: ""
+  # Any setting of `krakend-node --help`, such as `variables: {ORDERS_HOST: "http://orders"}`.
+  settings: {}
+  # A Secret with one key for each ${secret:NAME} of the configuration.
+  variablesSecret: ""
+  # At least shutdown_delay_s (5) + shutdown_grace_s (30) + 25.
+  terminationGracePeriodSeconds: 60
+  service:
+    type: ClusterIP
+    port: 80
+    annotations: {}
+  ingress:
+    enabled: false
+    className: ""
+    annotations: {}
+    hosts: []
+    # As in the Ingress: [{hosts: [...], secretName: ...}]
+    tls: []
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+  podDisruptionBudget:
+    enabled: true
+    maxUnavailable: 1
+  # Empty: spread over zones and machines where possible.
+  topologySpreadConstraints: []
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
+  podLabels: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
+# The Jobs that create secrets and publish configurations.
+jobs:
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+  nodeSelector: {}
+  tolerations: []
+  # For instance to keep a service mesh's sidecar out.
+  podAnnotations: {}
+
+# Of all pods. They meet the Pod Security Standard "restricted".
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+# Limits incoming traffic. The release's pods reach each other; the lists add NetworkPolicy peers.
+networkPolicy:
+  enabled: true
+  # Clients of the gateways. Empty: everybody.
+  gatewayFrom: []
+  # Callers of the managers' API and dashboard. `kubectl exec` and `port-forward` need no entry.
+  apiFrom: []
+  # Prometheus, if serviceMonitor is enabled.
+  monitoringFrom:
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: monitoring}
+
+# For the Prometheus Operator. Also lets the managers' /metrics be read without a token.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+  # For scraping the managers. Their authority exists only once the group runs, so by default it is not verified.
+  tlsConfig: {}
