@@ -64,10 +64,17 @@ impl Unpacked {
         if let Some(found) = run::on_path(self.name).filter(|_| whole) {
             return Ok(Some(found));
         }
+        Ok(self.unpack()?.map(|root| root.join(self.program)))
+    }
+
+    /// The directory with the packages' files, whatever is on the `PATH`; nothing where there is no way to get them.
+    ///
+    /// # Errors
+    /// A package cannot be unpacked.
+    pub fn unpack(&self) -> Result<Option<PathBuf>> {
         let dir = run::cache_dir()?.join(self.name);
-        let program = dir.join(self.program);
-        if program.is_file() {
-            return Ok(Some(program));
+        if dir.join(self.program).is_file() {
+            return Ok(Some(dir));
         }
         if run::on_path("apt-get").is_none() || run::on_path("dpkg").is_none() {
             return Ok(None);
@@ -103,6 +110,16 @@ impl Unpacked {
         run::run(&mut shell)?;
         std::fs::rename(&unfinished, &dir)
             .with_context(|| format!("rename to {}", dir.display()))?;
-        Ok(Some(program))
+        Ok(Some(dir))
+    }
+
+    /// Like [`Self::unpack`], for commands that cannot do without the packages.
+    ///
+    /// # Errors
+    /// They cannot be fetched or unpacked.
+    pub fn require(&self) -> Result<PathBuf> {
+        let packages = self.packages.join(", ");
+        self.unpack()?
+            .with_context(|| format!("this needs apt-get and dpkg to fetch Debian's {packages}"))
     }
 }

@@ -3,10 +3,14 @@
 mod axe;
 mod bench;
 mod build;
+mod conda;
 mod contract;
 mod debian;
 mod demo;
+mod deploy_lint;
+mod e2e;
 mod golang;
+mod image;
 mod jepsen;
 mod krakend;
 mod nextest;
@@ -39,6 +43,8 @@ enum Task {
     Build(build::BuildArgs),
     /// Build for release, and make Debian packages and an archive of the programs in target/packages
     Package(package::PackageArgs),
+    /// Build static programs for release, and write a container image of each into target/images; needs no Docker
+    Image(image::ImageArgs),
     /// Build the dashboard into web/dist
     Web(web::WebArgs),
     /// Build everything, start managers, nodes and traffic, and say what to try; with --once go through the scenario
@@ -53,6 +59,10 @@ enum Task {
     Openapi,
     /// Run every test, the formatter's and the linter's included
     Test,
+    /// Run what we ship on a real Kubernetes, Docker Compose or systemd, in namespaces of its own; needs root
+    E2e(e2e::E2eArgs),
+    /// Check the Helm chart and the shell scripts
+    LintDeploy,
     /// Format all code
     Fmt,
     /// Run the linter; a warning is an error
@@ -64,6 +74,7 @@ fn main() -> Result<()> {
         Task::Setup => setup::run(),
         Task::Build(args) => build::run(&args),
         Task::Package(args) => package::run(&args),
+        Task::Image(args) => image::run(&args),
         Task::Web(args) => web::run(&args),
         Task::Demo(args) => demo::run(&args),
         Task::Jepsen(args) => jepsen::run(&args),
@@ -71,6 +82,8 @@ fn main() -> Result<()> {
         Task::Bench(args) => bench::run(&args),
         Task::Openapi => openapi::run(),
         Task::Test => test::run(),
+        Task::E2e(args) => e2e::run(&args),
+        Task::LintDeploy => deploy_lint::run(),
         Task::Fmt => run::cargo(&["fmt", "--all"]),
         Task::Lint => test::lint(),
     }

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{build, run};
 use files::Tree;
-use release::Release;
+pub use release::Release;
 
 /// What is packaged, and its settings file in `/etc/krakend`.
 const PROGRAMS: [(&str, &str); 2] = [

@@ -69,6 +69,56 @@ pub fn output(program: &str, arguments: &[&str]) -> Option<String> {
         .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
+/// Runs to its end and returns its standard output, trimmed.
+///
+/// # Errors
+/// It cannot be started or ends with another status than 0; includes the command and its output.
+pub fn capture(command: &mut Command) -> Result<String> {
+    let shown = shown(command);
+    let output = command
+        .output()
+        .with_context(|| format!("start `{shown}`"))?;
+    let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!(
+            "`{shown}` ended with {}:\n{stdout}\n{}",
+            output.status,
+            stderr.trim()
+        );
+    }
+    Ok(stdout)
+}
+
+/// A directory that is deleted with its content when dropped.
+pub struct TempDir(PathBuf);
+
+impl TempDir {
+    /// Creates `PREFIX-PID` in `parent`.
+    ///
+    /// # Errors
+    /// It exists already, or cannot be created.
+    pub fn new(parent: &Path, prefix: &str) -> Result<Self> {
+        let path = parent.join(format!("{prefix}-{}", std::process::id()));
+        std::fs::create_dir_all(parent)
+            .and_then(|()| std::fs::create_dir(&path))
+            .with_context(|| format!("create {}", path.display()))?;
+        Ok(Self(std::path::absolute(path)?))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for TempDir {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0) {
+            eprintln!("cannot delete {}: {error}", self.0.display());
+        }
+    }
+}
+
 /// A program on the `PATH`.
 pub fn on_path(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)

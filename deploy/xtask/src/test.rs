@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use crate::{debian::PROMETHEUS, krakend, nextest, run, setup, web};
+use crate::{debian::PROMETHEUS, deploy_lint, krakend, nextest, run, setup, web};
 
 /// Runs everything; stops at the first stage that fails.
 ///
@@ -39,9 +39,10 @@ pub fn lint() -> Result<()> {
 }
 
 fn stages(skips: &Path) -> Result<()> {
-    let stages: [(&str, &dyn Fn() -> Result<()>); 5] = [
+    let stages: [(&str, &dyn Fn() -> Result<()>); 6] = [
         ("what is needed", &|| setup::ensure(run::is_ci())),
         ("format", &|| run::cargo(&["fmt", "--all", "--check"])),
+        ("chart and scripts", &deploy_lint::run),
         ("dashboard and gateway", &|| {
             web::beside(|| build("--test=gateway"))
         }),

@@ -1,0 +1,227 @@
+//! `cargo xtask lint-deploy`: checks the Helm chart and the shell scripts without a cluster. Part of `cargo xtask test`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::conda::Environment;
+use crate::image::{PROGRAMS, VERSION};
+use crate::run::{self, TempDir};
+
+pub const CHART: &str = "deploy/helm/krakend-cluster";
+pub const LINTERS: Environment = Environment {
+    name: "helm",
+    packages: &["kubernetes-helm=4.2", "shellcheck=0.11"],
+};
+/// Brings the schemas of Kubernetes with it, so it works offline.
+const VALIDATOR: &str = "kubernetes-validate==1.37.0";
+/// The chart's oldest supported release, and the one that `e2e kubernetes` runs.
+const KUBERNETES_VERSIONS: [&str; 2] = ["1.27", "1.34"];
+const VALUES_FILES: [&str; 2] = ["ci/minimal-values.yaml", "ci/full-values.yaml"];
+
+/// A `--set` on top of the minimal values, and what its rejection must mention.
+const INVALID_VALUES: [(&str, &str); 7] = [
+    ("managers.replicas=2", "replicas"),
+    ("fleets.default.replica=3", "replica"),
+    ("fleets.Shop.replicas=3", "Shop"),
+    ("fleets.default.rollout.verify=soon", "verify"),
+    ("fleets.default.existingConfigMap=other", "either config"),
+    ("fleets.shop.files.a=text", "files need a config"),
+    (
+        "fullnameOverride=a-name-that-is-too-long-for-the-name-of-a-job",
+        "40 characters",
+    ),
+];
+
+/// Runs every check.
+///
+/// # Errors
+/// A check fails; with `CI=true` also if a tool cannot be installed.
+pub fn run() -> Result<()> {
+    check_versions()?;
+    let installed = LINTERS.ensure()?;
+    let find = |name: &str| match &installed {
+        Some(dir) => Some(dir.join(name)),
+        None => run::on_path(name),
+    };
+    match find("shellcheck") {
+        Some(shellcheck) => check_scripts(&shellcheck)?,
+        None => skip("shell scripts: there is neither shellcheck nor micromamba")?,
+    }
+    let Some(helm) = find("helm").map(Helm) else {
+        return skip("the Helm chart: there is neither helm nor micromamba");
+    };
+    for values in VALUES_FILES {
+        run::capture(
+            helm.command()
+                .args(["lint", "--strict", ".", "--values", values]),
+        )?;
+    }
+    check_rendering(&helm)?;
+    match validator()? {
+        Some(validator) => check_schemas(&helm, &validator),
+        None => skip("the chart's objects against Kubernetes' schemas: there is no python3"),
+    }
+}
+
+struct Helm(PathBuf);
+
+impl Helm {
+    fn command(&self) -> Command {
+        let mut command = Command::new(&self.0);
+        command.current_dir(run::root().join(CHART));
+        command
+    }
+
+    fn render(&self, values: &str, arguments: &[&str]) -> Result<String> {
+        let mut command = self.command();
+        command.args(["template", "krakend", ".", "--values", values]);
+        run::capture(command.args(arguments))
+    }
+}
+
+fn skip(reason: &str) -> Result<()> {
+    ensure!(
+        !run::is_ci(),
+        "cannot check {reason}; with CI=true that is a failure"
+    );
+    eprintln!("skipped: {reason}");
+    Ok(())
+}
+
+/// Chart and Compose file must name the images that `cargo xtask image` writes.
+fn check_versions() -> Result<()> {
+    let compose = PROGRAMS.map(|program| format!("image: {program}:{VERSION}\n"));
+    let chart = [
+        format!("\nversion: {VERSION}\n"),
+        format!("\nappVersion: {VERSION}\n"),
+    ];
+    let files = [
+        ("deploy/compose/compose.yaml".to_owned(), compose),
+        (format!("{CHART}/Chart.yaml"), chart),
+    ];
+    for (file, lines) in files {
+        let text = std::fs::read_to_string(run::root().join(&file))?;
+        for line in lines {
+            ensure!(text.contains(&line), "{file} lacks `{}`", line.trim());
+        }
+    }
+    Ok(())
+}
+
+fn check_scripts(shellcheck: &Path) -> Result<()> {
+    let mut find = run::in_repository("find");
+    find.args([
+        "deploy",
+        "-type",
+        "f",
+        "(",
+        "-name",
+        "*.sh",
+        "-o",
+        "-path",
+        "deploy/packages/p*",
+        ")",
+    ]);
+    let scripts = run::capture(&mut find)?;
+    run::run(run::in_repository(shellcheck).args(scripts.lines()))
+}
+
+fn check_rendering(helm: &Helm) -> Result<()> {
+    let [minimal, full] = VALUES_FILES;
+    // Argo CD renders the chart at every sync, and without access to the cluster.
+    let rendered = helm.render(full, &[])?;
+    ensure!(
+        rendered == helm.render(full, &[])?,
+        "two renderings of the same values differ"
+    );
+    ensure!(
+        !rendered.contains("\nkind: Secret\n"),
+        "the chart renders a Secret"
+    );
+    for entry in std::fs::read_dir(run::root().join(CHART).join("templates"))? {
+        let path = entry?.path();
+        ensure!(
+            !std::fs::read_to_string(&path)?.contains("lookup "),
+            "{} uses lookup",
+            path.display()
+        );
+    }
+
+    let workloads = |extra: &[&str]| {
+        let only = [
+            "-s",
+            "templates/gateways.yaml",
+            "-s",
+            "templates/managers.yaml",
+        ];
+        helm.render(minimal, &[&only, extra].concat())
+    };
+    ensure!(
+        workloads(&[])? == workloads(&["--set", "fleets.default.config.timeout=1s"])?,
+        "a new configuration would replace pods"
+    );
+    let managers = |extra: &[&str]| {
+        helm.render(
+            minimal,
+            &[&["-s", "templates/managers.yaml"], extra].concat(),
+        )
+    };
+    ensure!(
+        managers(&[])? == managers(&["--set", "fleets.shop.replicas=1"])?,
+        "a new fleet would restart the managers"
+    );
+
+    for (assignment, expected) in INVALID_VALUES {
+        let Err(error) = helm.render(minimal, &["--set", assignment]) else {
+            bail!("the chart accepts {assignment}");
+        };
+        // The first line repeats the command.
+        let message = error.to_string();
+        let mut reason = message.lines().skip(1);
+        ensure!(
+            reason.any(|line| line.contains(expected)),
+            "{assignment} is rejected for another reason: {message}"
+        );
+    }
+    Ok(())
+}
+
+/// ServiceMonitors are custom resources, for which the validator has no schema.
+fn check_schemas(helm: &Helm, validator: &Path) -> Result<()> {
+    let dir = TempDir::new(&std::env::temp_dir(), "xtask-chart")?;
+    let file = dir.path().join("rendered.yaml");
+    let rendered = VALUES_FILES.map(|values| helm.render(values, &[]));
+    std::fs::write(
+        &file,
+        rendered.into_iter().collect::<Result<Vec<_>>>()?.join("\n"),
+    )?;
+    for version in KUBERNETES_VERSIONS {
+        let mut validate = Command::new(validator);
+        let report = run::capture(validate.args(["--strict", "-k", version]).arg(&file))?;
+        // An unknown kind or apiVersion is only a warning to it.
+        let mut warnings = report.lines().filter(|line| line.contains("WARN"));
+        if let Some(warning) = warnings.find(|line| !line.contains("kind ServiceMonitor ")) {
+            bail!("{warning}");
+        }
+    }
+    Ok(())
+}
+
+/// Installs the validator on first use; nothing where there is no Python.
+fn validator() -> Result<Option<PathBuf>> {
+    let dir = run::cache_dir()?.join(VALIDATOR.replace("==", "-"));
+    let program = dir.join("bin/kubernetes-validate");
+    if !program.is_file() {
+        let Some(python) = run::on_path("python3") else {
+            return Ok(None);
+        };
+        eprintln!("setup: installing {VALIDATOR} into {}", dir.display());
+        run::run(Command::new(python).args(["-m", "venv"]).arg(&dir))
+            .context("Debian has it in python3-venv")?;
+        let mut pip = Command::new(dir.join("bin/python"));
+        run::run(pip.args(["-m", "pip", "install", "--quiet", "--no-compile", VALIDATOR]))?;
+    }
+    Ok(Some(program))
+}

@@ -1,0 +1,131 @@
+//! `cargo xtask e2e`: runs what we ship on a real Kubernetes, Docker Compose or systemd.
+//!
+//! The command fetches the tools, builds images or packages, and starts itself again inside `deploy/e2e/sandbox.sh`. There it
+//! starts the platform and goes through the scenario. Everything ends with that process, whatever the outcome.
+
+mod compose;
+mod http;
+mod images;
+mod kubernetes;
+mod load;
+mod report;
+mod shell;
+mod systemd;
+mod tools;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+
+use crate::image;
+use crate::run::{self, TempDir};
+use report::Report;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Platform {
+    /// The Helm chart on real pods, under load
+    Kubernetes,
+    /// The images and the Compose file on a Docker engine
+    Compose,
+    /// The Debian packages on two machines with systemd
+    Systemd,
+}
+
+/// Options of `cargo xtask e2e`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct E2eArgs {
+    platform: Platform,
+    /// Take the programs in this directory, and build none; images need them linked statically
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// End with one line of JSON on standard output
+    #[arg(long)]
+    json: bool,
+    /// Stay in the sandbox after the scenario, until Ctrl-C, to look around with nsenter
+    #[arg(long)]
+    hold: bool,
+    /// Set for the process inside the sandbox
+    #[arg(long, hide = true)]
+    inside: bool,
+}
+
+/// Runs one platform's scenario.
+///
+/// # Errors
+/// Not root, a tool is missing, or a step fails.
+pub fn run(args: &E2eArgs) -> Result<()> {
+    if args.inside {
+        return run_scenario(args);
+    }
+    let is_root = run::output("id", &["-u"]).as_deref() == Some("0");
+    ensure!(is_root, "this needs root, to create namespaces and cgroups");
+    let environment = tools::environment(args.platform)?;
+    let programs = match &args.programs {
+        Some(dir) => std::path::absolute(dir)?,
+        None => image::build_static_programs()?,
+    };
+    let state = TempDir::new(&std::env::temp_dir(), "krakend-e2e")?;
+    match args.platform {
+        Platform::Kubernetes => kubernetes::prepare(&programs, state.path())?,
+        Platform::Compose => compose::prepare(&programs, state.path())?,
+        Platform::Systemd => systemd::prepare(&programs, state.path())?,
+    }
+
+    let mut sandbox = Command::new(script("sandbox.sh"));
+    sandbox
+        .arg(state.path())
+        .arg(std::env::current_exe()?)
+        .args(std::env::args_os().skip(1))
+        .arg("--inside")
+        // Keeps kubectl, Helm and Docker away from the user's clusters, engines, proxies and settings.
+        .env_clear()
+        .envs(environment)
+        .env("CARGO_MANIFEST_DIR", run::root().join("deploy/xtask"))
+        .env("HOME", state.path())
+        .env("KUBECONFIG", state.path().join("kubeconfig"))
+        .env("DOCKER_CONFIG", state.path().join(".docker"))
+        .env("DOCKER_HOST", "unix:///run/docker.sock");
+    if run::run(&mut sandbox).is_ok() {
+        return Ok(());
+    }
+    let logs = save_logs(state.path())?;
+    anyhow::bail!("the scenario failed; logs are in {}", logs.display())
+}
+
+fn run_scenario(args: &E2eArgs) -> Result<()> {
+    let mut report = Report::default();
+    let outcome = match args.platform {
+        Platform::Kubernetes => kubernetes::run(&mut report),
+        Platform::Compose => compose::run(&mut report),
+        Platform::Systemd => systemd::run(&mut report),
+    };
+    report.print(&outcome, args.json);
+    if args.hold {
+        let state = std::env::current_dir()?;
+        eprintln!("holding the sandbox in {}; Ctrl-C ends it", state.display());
+        loop {
+            std::thread::park();
+        }
+    }
+    outcome
+}
+
+fn save_logs(state: &Path) -> Result<PathBuf> {
+    let saved = run::root()
+        .join("test-output")
+        .join(state.file_name().context("no name")?);
+    std::fs::create_dir_all(&saved)?;
+    run::run(
+        Command::new("cp")
+            .arg("-r")
+            .arg(state.join("log/."))
+            .arg(&saved),
+    )?;
+    Ok(saved)
+}
+
+fn script(name: &str) -> PathBuf {
+    run::root().join("deploy/e2e").join(name)
+}

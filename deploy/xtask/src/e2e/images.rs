@@ -1,0 +1,88 @@
+//! The images of a scenario: ours, and stand-ins for those that would come from a registry.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use super::report::Report;
+use crate::debian::Unpacked;
+use crate::image::{self, ImageArchive, Owner, PROGRAMS, VERSION};
+use crate::package::Release;
+use crate::run::{self, TempDir};
+
+/// Relative to the state directory, as the handbook has it relative to the repository.
+const IMAGES_DIR: &str = "target/images";
+
+/// # Errors
+/// See [`image::write`].
+pub fn write_ours(programs: &Path, state: &Path) -> Result<()> {
+    for program in PROGRAMS {
+        image::write(program, programs, VERSION, &state.join(IMAGES_DIR))?;
+    }
+    Ok(())
+}
+
+/// Records the sizes of our archives, inside the sandbox.
+///
+/// # Errors
+/// An archive is missing.
+pub fn measure_sizes(report: &mut Report) -> Result<()> {
+    for program in PROGRAMS {
+        let bytes = fs::metadata(format!("{IMAGES_DIR}/{program}-{VERSION}.tar"))?.len();
+        report.measure(&format!("{program}_image_bytes"), bytes);
+    }
+    Ok(())
+}
+
+/// Writes an image of a Debian program, in `/usr/bin`, and its libraries into `stand-ins/`.
+///
+/// # Errors
+/// The program cannot be fetched.
+pub fn write_stand_in(
+    package: &Unpacked,
+    reference: &str,
+    config: &Value,
+    state: &Path,
+) -> Result<()> {
+    let unpacked = package.require()?;
+    let program = unpacked.join(package.program);
+    let work = TempDir::new(state, package.name)?;
+    let root = work.path().join("root");
+    let install = |from: &Path, to: &str| {
+        run::run(
+            Command::new("install")
+                .arg("-D")
+                .arg(from)
+                .arg(root.join(to)),
+        )
+    };
+    let name = program.file_name().context("no program")?.to_string_lossy();
+    install(&program, &format!("usr/bin/{name}"))?;
+
+    let library_dir = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    let mut ldd = Command::new("ldd");
+    ldd.arg(&program)
+        .env("LD_LIBRARY_PATH", unpacked.join(library_dir));
+    // `ldd` fails for a static program.
+    let libraries = run::capture(&mut ldd).unwrap_or_default();
+    for library in libraries
+        .split_whitespace()
+        .filter(|word| word.starts_with('/'))
+        .map(Path::new)
+    {
+        let inside = library
+            .strip_prefix(&unpacked)
+            .or_else(|_| library.strip_prefix("/"))?;
+        install(library, &inside.to_string_lossy())?;
+    }
+
+    let release = Release::read(VERSION)?;
+    let mut archive = ImageArchive::new(work.path().join("layout"), &release)?;
+    archive.add_layer(&root, ".", Owner::Root)?;
+    let output = state.join("stand-ins");
+    fs::create_dir_all(&output)?;
+    archive.finish(reference, config, &output.join(format!("{name}.tar")))
+}

@@ -1,0 +1,131 @@
+//! Steady load from clients that open a connection for each request, and from clients that keep theirs alive.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::http::Connection;
+use super::report::Report;
+
+const CLIENTS_OF_EACH_KIND: usize = 3;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ClientKind {
+    NewConnection,
+    KeepAlive,
+}
+
+#[derive(Default)]
+struct Counters {
+    stopped: AtomicBool,
+    requests: AtomicU64,
+    failures: Mutex<Vec<String>>,
+}
+
+/// Sends requests until it is finished or dropped.
+pub struct Load {
+    counters: Arc<Counters>,
+    clients: Vec<JoinHandle<()>>,
+}
+
+impl Load {
+    pub fn start(address: SocketAddr, path: &'static str) -> Self {
+        let counters = Arc::new(Counters::default());
+        let kinds = [ClientKind::NewConnection, ClientKind::KeepAlive].repeat(CLIENTS_OF_EACH_KIND);
+        let spawn = |kind| {
+            let counters = Arc::clone(&counters);
+            thread::spawn(move || run_client(kind, address, path, &counters))
+        };
+        let clients = kinds.into_iter().map(spawn).collect();
+        Self { counters, clients }
+    }
+
+    /// Runs a step that also fails if a request has failed so far.
+    ///
+    /// # Errors
+    /// The step or a request failed.
+    pub fn step(
+        &self,
+        report: &mut Report,
+        name: &str,
+        step: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let outcome = report.step(name, || step().and_then(|()| self.check()));
+        self.record(report);
+        outcome
+    }
+
+    /// Waits for the requests in flight.
+    ///
+    /// # Errors
+    /// A request failed.
+    pub fn finish(mut self, report: &mut Report) -> Result<()> {
+        self.stop();
+        self.record(report);
+        self.check()
+    }
+
+    fn record(&self, report: &mut Report) {
+        report.measure("requests", self.counters.requests.load(Ordering::Relaxed));
+        report.measure("failed_requests", self.failures().len());
+    }
+
+    fn check(&self) -> Result<()> {
+        let failures = self.failures();
+        let first = &failures[..failures.len().min(5)];
+        ensure!(
+            failures.is_empty(),
+            "{} requests failed, first: {first:#?}",
+            failures.len()
+        );
+        Ok(())
+    }
+
+    fn failures(&self) -> Vec<String> {
+        let failures = self.counters.failures.lock();
+        failures.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn stop(&mut self) {
+        self.counters.stopped.store(true, Ordering::Relaxed);
+        for client in self.clients.drain(..) {
+            client.join().expect("a client does not panic");
+        }
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+fn run_client(kind: ClientKind, address: SocketAddr, path: &str, counters: &Counters) {
+    let mut idle: Option<Connection> = None;
+    while !counters.stopped.load(Ordering::Relaxed) {
+        let outcome = idle
+            .take()
+            .map_or_else(|| Connection::open(address), Ok)
+            .and_then(|mut connection| {
+                let response = connection.get(path)?;
+                if kind == ClientKind::KeepAlive && !response.closes {
+                    idle = Some(connection);
+                }
+                response.into_ok()
+            });
+        counters.requests.fetch_add(1, Ordering::Relaxed);
+        if let Err(error) = outcome {
+            let mut failures = counters
+                .failures
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            failures.push(format!("{kind:?}: {error:#}"));
+        }
+        thread::sleep(REQUEST_INTERVAL);
+    }
+}
