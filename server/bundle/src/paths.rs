@@ -71,7 +71,7 @@ fn below(value: &mut Value, key: &str, keys: &[&str], visit: Visit<'_>) {
         Value::Array(items) => items.iter_mut().for_each(|it| below(it, key, keys, visit)),
         Value::Object(members) => {
             for (key, member) in members {
-                below(member, key, keys, visit);
+                below(member, &key.to_ascii_lowercase(), keys, visit);
             }
         }
         _ => {}
@@ -104,7 +104,7 @@ mod tests {
                     "auth/validator": {"jwk_local_path": "d.json"},
                     "proxy": {"static": {"data": {"sources": ["no file"]}}},
                 },
-                "backend": [{"extra_config": {"backend/graphql": {"query_path": "e.graphql"}}}],
+                "backend": [{"extra_config": {"backend/graphql": {"Query_Path": "e.graphql"}}}],
             }],
             "tls": {"keys": [{"public_key": "f.pem"}]},
             "plugin": {"folder": "plugins"},

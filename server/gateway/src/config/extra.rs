@@ -93,6 +93,7 @@ fn report(walk: &mut Walk, pointer: String, note: Note) {
         Weight::Doubt if note.drops_protection => {
             walk.unprotected("doubtful-option", pointer, &message)
         }
+        Weight::Error if !walk.is_lenient() => walk.strict("bad-option", pointer, message),
         _ if note.drops_protection => walk.unprotected("bad-option", pointer, &message),
         Weight::Broken => walk.error("bad-option", pointer, message),
         Weight::Lack => walk.unsupported("unsupported-option", pointer, message),

@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::USER_AGENT;
 use http::{Response, StatusCode};
+use krakend_template::translate_regex;
 use regex::bytes::RegexSet;
 use serde::Deserialize;
 use serde_json::Value;
@@ -91,11 +92,13 @@ impl Rules {
             );
             return None;
         }
-        let patterns = RegexSet::new(written.patterns).map_err(|error| {
+        let patterns = written.patterns.iter().map(|it| translate_regex(it));
+        let patterns = RegexSet::new(patterns).map_err(|error| {
             notes.error(
                 "/patterns",
                 format!("a pattern is invalid, so KrakenD lets every bot in: {error}"),
             );
+            notes.mark_last_as_unprotected();
         });
         let names = |names: Vec<String>| names.into_iter().map(String::into_bytes).collect();
         Some(Rules {

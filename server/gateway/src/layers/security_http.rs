@@ -10,6 +10,7 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, Response, StatusCode};
+use krakend_template::translate_regex;
 use regex::bytes::RegexSet;
 use serde_json::Value;
 
@@ -102,7 +103,11 @@ impl Rules {
         if !is_development && !hosts.is_empty() {
             rules.hosts = match are_patterns {
                 false => Hosts::Names(hosts),
-                true => match RegexSet::new(hosts.iter().map(|host| format!("^{host}$"))) {
+                true => match RegexSet::new(
+                    hosts
+                        .iter()
+                        .map(|host| format!("^{}$", translate_regex(host))),
+                ) {
                     Ok(patterns) => Hosts::Patterns(patterns),
                     Err(error) => {
                         options.error("allowed_hosts", format!("a pattern is invalid: {error}"));

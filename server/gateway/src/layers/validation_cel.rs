@@ -5,11 +5,14 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use cel::{Context, Env, Program, Value};
+use cel::common::ast::{Expr, IdedExpr, LiteralValue};
+use cel::parser::{Macro, MacroExprHelper};
+use cel::{Context, Env, ParseError, Program, Value};
 use chrono::{Local, SecondsFormat};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
+use krakend_template::translate_regex;
 use serde_json::Value as Options;
 
 use super::{NamedLog, Notes, Place, go_names};
@@ -35,7 +38,37 @@ const VARIABLES: [&str; 11] = [
 ];
 
 /// The functions of the language.
-static LANGUAGE: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
+static LANGUAGE: LazyLock<Arc<Env>> = LazyLock::new(|| {
+    let mut env = Env::stdlib();
+    for rewrite in [
+        Macro::receiver("matches", 1, translate_pattern),
+        Macro::global("matches", 2, translate_pattern),
+    ] {
+        env.add_macro(rewrite)
+            .expect("the standard library has no macro of this name");
+    }
+    Arc::new(env)
+});
+
+/// Translates the literal pattern of a `matches` call from Go's syntax, and leaves the call in place.
+#[expect(clippy::ptr_arg, reason = "the signature of a macro's expander")]
+fn translate_pattern(
+    helper: &mut MacroExprHelper<'_>,
+    _target: &mut Option<IdedExpr>,
+    arguments: &mut Vec<IdedExpr>,
+) -> Result<Option<IdedExpr>, ParseError> {
+    if let Some(argument) = arguments.last_mut()
+        && let Expr::Literal(LiteralValue::String(pattern)) = &mut argument.expr
+    {
+        let translated = translate_regex(pattern.inner());
+        if regex::Regex::new(&translated).is_err() {
+            let message = format!("{:?} is no valid regular expression", pattern.inner());
+            return Err(helper.new_error(argument.id, message));
+        }
+        *pattern = translated.into();
+    }
+    Ok(None)
+}
 
 pub fn check(options: &Options, notes: &mut Notes) {
     let Some(all) = options.as_array() else {

@@ -5,10 +5,10 @@
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::CertifiedKey;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
+use super::certificate::certified_key;
 use crate::layers::{Notes, ReadFile, Weight};
 
 struct PemFiles<'f> {
@@ -90,7 +90,7 @@ impl<'f> PemFiles<'f> {
         let pem = Zeroizing::new(self.notes.read_file(&pointer, path, self.read)?);
         let (weight, problem) = match PrivateKeyDer::from_pem_slice(&pem) {
             Err(_) => (weight, "contains no PEM private key".to_owned()),
-            Ok(key) => match CertifiedKey::from_der(chain?, key, &default_provider()).err()? {
+            Ok(key) => match certified_key(chain?, key, &default_provider()).err()? {
                 rustls::Error::InconsistentKeys(_) => {
                     (weight, "is not the key of its certificate".to_owned())
                 }

@@ -12,6 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::TlsError;
+use super::certificate::certified_key;
 
 /// What changes when a file is renewed, also where a link leads to another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +38,7 @@ pub fn certified(
     let pem = zeroize::Zeroizing::new(pem);
     let key = PrivateKeyDer::from_pem_slice(&pem);
     let key = key.map_err(|error| wrong(format!("it contains no PEM private key: {error}")))?;
-    let certified = CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
+    let certified = certified_key(chain, key, provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             let certificate = certificate.display();
             wrong(format!(

@@ -1,5 +1,6 @@
 //! What a gateway's port and its calls to backends have in common in TLS.
 
+pub mod certificate;
 mod file_check;
 mod files;
 mod spoken;

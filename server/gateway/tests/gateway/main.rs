@@ -1,5 +1,6 @@
 //! The gateway through real sockets: small backends on one side, plain HTTP clients on the other.
 
+mod certificates;
 #[path = "../collector/mod.rs"]
 #[allow(dead_code, reason = "each test reads a part of what a collector gets")]
 mod collector;
@@ -16,6 +17,7 @@ mod peer;
 mod port;
 mod rates;
 mod refused;
+mod schemas;
 mod scripts;
 mod scripts_alike;
 mod shutdown;

@@ -37,6 +37,15 @@ async fn one_request_sees_no_globals_of_another() {
 }
 
 #[tokio::test]
+async fn string_format_takes_nil_and_booleans() {
+    let backend = Backend::start().await;
+    let script = "response.load():data():set('s', ('%s %s %02d'):format(nil, true, 7))";
+    let options = json!({"modifier/lua-proxy": {"post": script, "allow_open_libs": true}});
+    let gateway = Gateway::start(&backend, &endpoint("/a", "/user", options, json!({})));
+    assert_eq!(gateway.get("/a").await.json()["s"], "nil true 07");
+}
+
+#[tokio::test]
 async fn without_its_libraries_a_script_reaches_no_files() {
     let backend = Backend::start().await;
     let script = "local d = response.load():data() local found = luaList.new() \

@@ -16,6 +16,8 @@ mod regex_syntax;
 mod regexes;
 mod text;
 
+pub use regex_syntax::translate_regex;
+
 use std::collections::HashMap;
 use std::sync::LazyLock;
 

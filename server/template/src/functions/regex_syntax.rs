@@ -3,7 +3,9 @@
 //! In Go, `\d`, `\s`, `\w` and `\b` cover only ASCII, a brace that starts no repetition is
 //! literal, classes neither nest nor have set operators, and `\Q…\E` quotes text.
 
-pub(super) fn translate(pattern: &str) -> String {
+/// Returns a pattern that matches in the `regex` crate what `pattern` matches in Go.
+#[must_use]
+pub fn translate_regex(pattern: &str) -> String {
     let mut translator = Translator {
         rest: pattern,
         output: String::new(),

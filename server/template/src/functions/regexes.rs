@@ -7,7 +7,7 @@ use regex::{Regex, RegexBuilder};
 
 use super::Parameter::{Int, Text};
 use super::lists::string_list;
-use super::{Call, Function, regex_syntax};
+use super::{Call, Function, translate_regex};
 use crate::ErrorKind;
 use crate::budget::{self, BoundedString};
 use crate::error::{Result, execution_error};
@@ -71,7 +71,7 @@ impl RegexCache {
         if self.0.len() >= MAX_CACHED_REGEXES {
             self.0.clear();
         }
-        let regex = RegexBuilder::new(&regex_syntax::translate(pattern))
+        let regex = RegexBuilder::new(&translate_regex(pattern))
             .octal(true)
             .nest_limit(MAX_PATTERN_NESTING)
             .size_limit(size_limit)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
@@ -15,6 +15,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::pins;
 use crate::config::ClientTls;
+use crate::tls::certificate::{self, Usage};
 use crate::tls::{Spoken, certificates, certified};
 
 /// Reads the files that the settings name. As with KrakenD, one that cannot be had is told of and left out.
@@ -44,7 +45,7 @@ struct Verifier {
     takes_all: bool,
     /// `None` without any authority.
     authorities: Option<Arc<WebPkiServerVerifier>>,
-    /// `ca_certs`, which backends may also show as their own.
+    /// The trust anchors, which backends may also present as their own certificate.
     listed: Vec<CertificateDer<'static>>,
     pins: Vec<Vec<u8>>,
     provider: Arc<CryptoProvider>,
@@ -60,13 +61,11 @@ impl Verifier {
             }
         }
         let takes_all = tls.is_some_and(|tls| tls.allow_insecure);
-        let mut roots = RootCertStore::empty();
-        if !takes_all {
-            if tls.is_none_or(|tls| tls.system_authorities) {
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            }
-            roots.add_parsable_certificates(listed.iter().cloned());
+        if !takes_all && tls.is_none_or(|tls| tls.system_authorities) {
+            listed.extend(rustls_native_certs::load_native_certs().certs);
         }
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(listed.iter().cloned());
         let authorities =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
         Verifier {
@@ -80,17 +79,9 @@ impl Verifier {
 
     /// A certificate that signed itself and is trusted as it is.
     fn is_listed(&self, shown: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> bool {
-        let is_valid = || {
-            let (_, parsed) = X509Certificate::from_der(shown).ok()?;
-            let now = i64::try_from(now.as_secs()).ok()?;
-            let validity = parsed.validity();
-            let (from, to) = (validity.not_before, validity.not_after);
-            (from.timestamp()..=to.timestamp())
-                .contains(&now)
-                .then_some(())?;
-            verify_server_name(&ParsedCertificate::try_from(shown).ok()?, name).ok()
-        };
-        self.listed.contains(shown) && is_valid().is_some()
+        certificate::is_trust_anchor(shown, &self.listed, Usage::Server, now)
+            && ParsedCertificate::try_from(shown)
+                .is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
     }
 }
 
@@ -122,8 +113,7 @@ impl ServerCertVerifier for Verifier {
         shown: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, shown, signed, algorithms)
+        certificate::verify_tls12_signature(message, shown, signed, &self.provider)
     }
 
     fn verify_tls13_signature(
@@ -132,8 +122,7 @@ impl ServerCertVerifier for Verifier {
         shown: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, shown, signed, algorithms)
+        certificate::verify_tls13_signature(message, shown, signed, &self.provider)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -70,6 +70,17 @@ if opens then
   strings = getmetatable("")
   base.debug = { traceback = traceback }
 
+  -- KrakenD's Lua formats nil, booleans and tables with %s.
+  local format, unpack = string.format, base.unpack
+  base.string = copy(string)
+  function base.string.format(pattern, ...)
+    local values, count = { ... }, select("#", ...)
+    for at = 1, count do
+      if type(values[at]) ~= "number" then values[at] = tostring(values[at]) end
+    end
+    return format(pattern, unpack(values, 1, count))
+  end
+
   base.os = copy(base.os)
   base.os.setlocale = nil
   function base.os.exit() error("a script cannot end the gateway", 2) end

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::{HeaderName, HeaderValue, StatusCode};
+use krakend_template::translate_regex;
 use regex::Regex;
 use serde_json::{Map, Value};
 
@@ -229,7 +230,7 @@ impl Options<'_> {
 
     fn regex(&self) -> Result<Regex, ModifierError> {
         let text = self.text("regex")?;
-        Regex::new(text)
+        Regex::new(&translate_regex(text))
             .map_err(|error| Unsupported(format!("the expression of {:?}: {error}", self.name)))
     }
 

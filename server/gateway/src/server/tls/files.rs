@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::ServerName;
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 
+use super::client_verifier::ClientVerifier;
 use super::settings::{Authorities, KeyFiles, TlsSettings};
 use crate::tls::{self, Stamps, TlsError, certificates, named};
 
@@ -61,10 +62,9 @@ fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
     let builder = match &settings.clients {
         None => builder.with_no_client_auth(),
         Some(clients) => {
-            let roots = Arc::new(roots(clients, &settings.keys)?);
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
+            let verifier = ClientVerifier::new(trust_anchors(clients, &settings.keys)?, provider);
             let failed = |error| TlsError::new("tls.ca_certs", format!("{error}"));
-            builder.with_client_cert_verifier(verifier.map_err(failed)?)
+            builder.with_client_cert_verifier(Arc::new(verifier.map_err(failed)?))
         }
     };
     let mut config = builder.with_cert_resolver(Arc::new(certificates));
@@ -80,22 +80,26 @@ fn certified(pair: &KeyFiles, provider: &CryptoProvider) -> Result<Arc<Certified
 }
 
 /// As KrakenD: the machine's authorities, the configured ones, and the gateway's own certificates.
-fn roots(clients: &Authorities, keys: &[KeyFiles]) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
+fn trust_anchors(
+    clients: &Authorities,
+    keys: &[KeyFiles],
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let mut anchors = Vec::new();
     if clients.system {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        anchors.extend(rustls_native_certs::load_native_certs().certs);
     }
     for path in &clients.files {
         for certificate in certificates(path, "tls.ca_certs")? {
-            let added = roots.add(certificate);
-            let wrong = |error: rustls::Error| named(path, &error.to_string());
-            added.map_err(|error| TlsError::new("tls.ca_certs", wrong(error)))?;
+            let parsed = RootCertStore::empty().add(certificate.clone());
+            parsed
+                .map_err(|error| TlsError::new("tls.ca_certs", named(path, &error.to_string())))?;
+            anchors.push(certificate);
         }
     }
     for pair in keys {
-        roots.add_parsable_certificates(certificates(&pair.certificate, &pair.at)?);
+        anchors.extend(certificates(&pair.certificate, &pair.at)?);
     }
-    Ok(roots)
+    Ok(anchors)
 }
 
 /// Chooses as Go does: the first certificate for the client's name that it can verify, or else the first.

@@ -1,5 +1,6 @@
 //! TLS on a gateway's port, as KrakenD's section `tls` describes it.
 
+mod client_verifier;
 mod files;
 mod settings;
 

@@ -1,29 +1,41 @@
 //! `validation/json-schema`: lets in only what fits the endpoint's schema.
 
+mod formats;
+mod patterns;
+
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::StatusCode;
-use jsonschema::Validator;
 use jsonschema::error::{TypeKind, ValidationErrorKind as Kind};
-use serde_json::Value;
+use jsonschema::{PatternOptions, PatternSyntax, Registry, ValidationError, Validator};
+use serde_json::{Value, json};
 
+use self::patterns::OriginalPatterns;
 use super::{Notes, Place};
 use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
 
-/// More would help nobody.
-const MAX_TOLD: usize = 50;
+/// Upper bound on the errors in one response.
+const MAX_ERRORS: usize = 50;
+
+const SCHEMA_URI: &str = "json-schema:///endpoint.json";
 
 struct Validation {
-    schema: Validator,
+    schema: Schema,
     next: NextProxy,
+}
+
+struct Schema {
+    validator: Validator,
+    patterns: OriginalPatterns,
 }
 
 pub fn check(schema: &Value, notes: &mut Notes) {
     if let Err(why) = compile(schema) {
         let message = format!("{why}; correct the schema, or KrakenD accepts every body");
         notes.error("", message);
+        notes.mark_last_as_unprotected();
     }
 }
 
@@ -32,25 +44,64 @@ pub fn wrap(schema: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy,
     Ok(Arc::new(Validation { schema, next }))
 }
 
-/// Nothing is fetched: a schema must hold all that it refers to.
-fn compile(schema: &Value) -> Result<Validator, String> {
-    let built = jsonschema::options().build(schema);
-    built.map_err(|error| format!("the schema cannot be used: {error}"))
+/// Compiles with KrakenD's formats and Go's regular expressions. Nothing is fetched: a schema must contain all that it refers to.
+fn compile(schema: &Value) -> Result<Schema, String> {
+    let mut options = jsonschema::options()
+        .with_pattern_options(PatternOptions::regex().syntax(PatternSyntax::Engine))
+        .without_content_media_type_support("application/json");
+    for encoding in ["base16", "base32", "base32hex", "base64", "base64url"] {
+        options = options.without_content_encoding_support(encoding);
+    }
+    for (name, is_valid) in formats::FORMATS {
+        options = options.with_format(name, is_valid);
+    }
+    // The meta-schemas of the older drafts demand ECMAScript's syntax, so they get a copy with placeholders.
+    let validator = options.build(&patterns::with_placeholders(schema));
+    let mut validator = validator.map_err(|error| format_schema_error(&error))?;
+    let (translated, patterns) = patterns::translate(schema)?;
+    if !patterns.is_empty() {
+        // A schema behind a reference is not checked against its meta-schema.
+        let registry = Registry::new().add(SCHEMA_URI, &translated);
+        let registry = registry.and_then(|it| it.prepare());
+        let registry = registry.map_err(|error| format!("the schema cannot be used: {error}"))?;
+        let mut root = json!({"$ref": SCHEMA_URI});
+        if let Some(draft) = schema.get("$schema") {
+            root["$schema"] = draft.clone();
+        }
+        let built = options.with_registry(&registry).build(&root);
+        validator = built.map_err(|error| format_schema_error(&error))?;
+    }
+    Ok(Schema {
+        validator,
+        patterns,
+    })
+}
+
+fn format_schema_error(error: &ValidationError<'_>) -> String {
+    let advice = match error.kind() {
+        Kind::Referencing(_) => {
+            ". Other files do not travel with a version, so put their definitions into `$defs`"
+        }
+        _ => "",
+    };
+    format!("the schema cannot be used: {error}{advice}")
 }
 
 impl Validation {
     async fn run(&self, mut request: Request) -> Result<Answer, CallError> {
         let body = request.body.read(request.deadline).await?;
-        match self.flaw(&body) {
+        match self.schema.rejection(&body) {
             None => self.next.call(request).await,
-            Some(flaw) => {
-                let refusal = Refusal::new(StatusCode::BAD_REQUEST, flaw);
+            Some(message) => {
+                let refusal = Refusal::new(StatusCode::BAD_REQUEST, message);
                 Err(CallError::Refused(Box::new(refusal)))
             }
         }
     }
+}
 
-    fn flaw(&self, body: &[u8]) -> Option<String> {
+impl Schema {
+    fn rejection(&self, body: &[u8]) -> Option<String> {
         if body.is_empty() {
             return Some("could not validate an empty body".to_owned());
         }
@@ -58,14 +109,14 @@ impl Validation {
             Ok(body) => body,
             Err(error) => return Some(error.to_string()),
         };
-        (!self.schema.is_valid(&body)).then(|| self.told(&body))
+        (!self.validator.is_valid(&body)).then(|| self.format_errors(&body))
     }
 
     /// What is wrong, a line each, in the words that KrakenD's clients know.
-    fn told(&self, body: &Value) -> String {
+    fn format_errors(&self, body: &Value) -> String {
         let mut lines: Vec<(String, String)> = Vec::new();
         let mut missing: Vec<(String, Vec<String>)> = Vec::new();
-        for error in self.schema.iter_errors(body).take(MAX_TOLD) {
+        for error in self.validator.iter_errors(body).take(MAX_ERRORS) {
             let place = error.instance_path().as_str().to_owned();
             if let Kind::Required { property } = error.kind() {
                 let name = quoted(property.as_str().unwrap_or_default());
@@ -75,7 +126,8 @@ impl Validation {
                 }
                 continue;
             }
-            let why = why(error.kind(), error.instance()).unwrap_or_else(|| error.to_string());
+            let why = why(error.kind(), error.instance(), &self.patterns)
+                .unwrap_or_else(|| error.to_string());
             lines.push((place, why));
         }
         let missing = missing.into_iter().map(|(place, names)| {
@@ -92,7 +144,7 @@ impl Validation {
     }
 }
 
-fn why(kind: &Kind, value: &Value) -> Option<String> {
+fn why(kind: &Kind, value: &Value, patterns: &OriginalPatterns) -> Option<String> {
     let items = value.as_array().map_or(0, Vec::len);
     let properties = value.as_object().map_or(0, serde_json::Map::len);
     let length = value.as_str().map_or(0, |text| text.chars().count());
@@ -128,6 +180,7 @@ fn why(kind: &Kind, value: &Value) -> Option<String> {
         }
         Kind::Pattern { pattern } => {
             let text = quoted(value.as_str()?);
+            let pattern = patterns.get(pattern).unwrap_or(pattern);
             Some(format!("{text} does not match pattern {}", quoted(pattern)))
         }
         Kind::Format { format } => Some(format!("{} is not valid {format}", shown(value)?)),

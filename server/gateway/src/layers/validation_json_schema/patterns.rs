@@ -1,0 +1,73 @@
+//! Translates a schema's regular expressions, which KrakenD compiles with Go's engine.
+
+use std::collections::BTreeMap;
+
+use krakend_template::translate_regex;
+use regex::Regex;
+use serde_json::Value;
+
+/// The patterns as written, by their translation.
+pub(super) type OriginalPatterns = BTreeMap<String, String>;
+
+/// Keywords whose values are data.
+const DATA: [&str; 4] = ["const", "default", "enum", "examples"];
+
+/// Keywords whose values map arbitrary names to schemas.
+const SCHEMA_MAPS: [&str; 6] = [
+    "$defs",
+    "definitions",
+    "dependencies",
+    "dependentSchemas",
+    "patternProperties",
+    "properties",
+];
+
+/// The schema with its patterns in the syntax of the `regex` crate.
+pub(super) fn translate(schema: &Value) -> Result<(Value, OriginalPatterns), String> {
+    let mut translated = schema.clone();
+    let mut originals = OriginalPatterns::new();
+    rewrite(&mut translated, &mut |pattern| {
+        let translation = translate_regex(pattern);
+        originals.insert(translation.clone(), pattern.to_owned());
+        translation
+    });
+    match originals.iter().find(|(it, _)| Regex::new(it).is_err()) {
+        Some((_, pattern)) => Err(format!(
+            "the schema's pattern {pattern:?} is not valid in Go's syntax, which has no lookaround and no backreferences"
+        )),
+        None => Ok((translated, originals)),
+    }
+}
+
+/// The schema with a distinct number for each pattern, which is valid in every syntax.
+pub(super) fn with_placeholders(schema: &Value) -> Value {
+    let mut copy = schema.clone();
+    let mut count = 0_usize;
+    rewrite(&mut copy, &mut |_| {
+        count += 1;
+        count.to_string()
+    });
+    copy
+}
+
+fn rewrite(schema: &mut Value, replace: &mut dyn FnMut(&str) -> String) {
+    for item in schema.as_array_mut().into_iter().flatten() {
+        rewrite(item, replace);
+    }
+    for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
+        match (keyword.as_str(), value) {
+            ("pattern", Value::String(pattern)) => *pattern = replace(pattern),
+            (keyword, Value::Object(schemas)) if SCHEMA_MAPS.contains(&keyword) => {
+                if keyword == "patternProperties" {
+                    let entries = std::mem::take(schemas).into_iter();
+                    schemas.extend(entries.map(|(name, it)| (replace(&name), it)));
+                }
+                for schema in schemas.values_mut() {
+                    rewrite(schema, replace);
+                }
+            }
+            (keyword, _) if DATA.contains(&keyword) => {}
+            (_, value) => rewrite(value, replace),
+        }
+    }
+}
