@@ -4,10 +4,10 @@ use uuid::Uuid;
 
 use crate::{
     Action, AuditActor, BackupReport, Chunk, Digest, FileDrift, FleetName, GatewayKind,
-    GossipKeyId, GossipKeyRecord, How, JoinTokenRecord, Labels, LicenseRecord, ManagerChange,
-    ManagerId, Millis, NewEpoch, NodeCertificate, NodeId, NodeProfile, NodeState, PROFILE_LEVEL,
-    Policy, RELEASED_LEVEL, ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step, TROUBLE_LEVEL,
-    TokenId, TokenRecord, TokenScope, Trouble,
+    GossipKeyId, GossipKeyRecord, How, JoinTokenRecord, Labels, LicenseRecord, MEMBERSHIP_LEVEL,
+    ManagerChange, ManagerId, Millis, NewEpoch, NodeCertificate, NodeId, NodeProfile, NodeState,
+    PROFILE_LEVEL, Policy, RELEASED_LEVEL, ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step,
+    TROUBLE_LEVEL, TokenId, TokenRecord, TokenScope, Trouble,
 };
 
 /// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
@@ -336,13 +336,27 @@ pub enum Command {
         node_id: NodeId,
         profile: NodeProfile,
     },
+    /// Registers a node together with its profile, so that an ephemeral node is never recorded as a permanent one.
+    RegisterNodeWith {
+        registration: NodeRegistration,
+        profile: NodeProfile,
+    },
+    /// Records as an event that a manager refused to enrol a machine.
+    ReportRefusedEnrollment {
+        message: String,
+    },
 }
 
 impl Command {
     /// The feature level from which on every voter can apply it. A leader proposes it only from then on.
     pub fn needs_level(&self) -> u32 {
         match self {
-            Self::SetNodeProfile { .. } => PROFILE_LEVEL,
+            Self::SetNodeProfile { .. }
+            | Self::RegisterNodeWith { .. }
+            | Self::ReportRefusedEnrollment { .. } => PROFILE_LEVEL,
+            Self::AdvanceRollout { step, .. } if matches!(**step, Step::Join(_)) => {
+                MEMBERSHIP_LEVEL
+            }
             Self::DeclareFleet { .. } => 11,
             Self::ReportTrouble { .. } => TROUBLE_LEVEL,
             Self::PublishWith { .. }

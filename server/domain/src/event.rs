@@ -85,4 +85,5 @@ pub enum EventKind {
     PolicyChanged,
     FleetFrozen,
     FleetUnfrozen,
+    EnrollmentRefused,
 }

@@ -24,6 +24,7 @@ mod record;
 mod rollout;
 mod secret;
 mod series;
+mod serving;
 mod sketch;
 mod staging;
 mod state;
@@ -65,9 +66,9 @@ pub use outcome::{Applied, Outcome, Rejected};
 pub use record::{RecordError, RecordKey};
 pub use rollout::{
     Action, Amount, Batch, Batches, Canary, Change, ComparedEndpoint, Comparison, Culprit,
-    Evidence, Figures, Freeze, How, Judgement, Labels, Member, NodeOrder, OnFailure, Phase, Plan,
-    Policy, PolicyError, ROLLOUT_LEVEL, Reason, Rollout, Rules, Seen, Share, Step, Subject,
-    Verdict, WATCH_MS, WhenQuiet, is_label_key, next_step, plan_batches,
+    Evidence, Figures, Freeze, How, Judgement, Labels, MEMBERSHIP_LEVEL, Member, NodeOrder,
+    OnFailure, Phase, Plan, Policy, PolicyError, ROLLOUT_LEVEL, Reason, Rollout, Rules, Seen,
+    Share, Step, Subject, Verdict, WATCH_MS, WhenQuiet, is_label_key, next_step, plan_batches,
 };
 pub use secret::{
     CertificateLife, Dependents, NodeCertificate, SecretHolder, SecretId, SecretRecord, SecretStep,
@@ -79,6 +80,7 @@ pub use series::{
     ProcessStep, QueryError, Row, SeriesKey, SeriesMeta, SeriesRow, StatisticsAnswer,
     StatisticsQuery, StepFigures, Tier, plan_step, query_statistics,
 };
+pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};
 pub use sketch::{FlatSketch, Sketch};
 pub use staging::{Chunk, StagedBody};
 pub use state::{

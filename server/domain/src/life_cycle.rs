@@ -139,7 +139,7 @@ pub fn plan_life_cycle(
         let seen = observed.get(&node.id).copied().unwrap_or_default();
         let noted = state.note(node.id).is_some();
         let steps = [
-            next_step(node, seen, now, settings),
+            next_step(node, seen, now, settings).map(|step| without_down_state(state, step)),
             next_note(node, seen, noted, settings),
         ];
         steps.into_iter().flatten()
@@ -148,6 +148,18 @@ pub fn plan_life_cycle(
     // Nobody is reaped on the word of a clock that jumped.
     let is_held = state.clock_hold().is_some();
     steps.filter(|step| !is_held || !reaps(step)).collect()
+}
+
+/// An ephemeral node does not come back, so it is removed where another one would be down.
+fn without_down_state(state: &ClusterState, mut step: Command) -> Command {
+    if let Command::SetNodeState { node_id, to, .. } = &mut step
+        && *to == NodeState::Down
+        && state.is_ephemeral(*node_id)
+        && state.clock_hold().is_none()
+    {
+        *to = NodeState::Removed;
+    }
+    step
 }
 
 fn reaps(step: &Command) -> bool {

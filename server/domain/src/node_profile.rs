@@ -14,6 +14,8 @@ pub struct NodeProfile {
     pub capabilities: BTreeSet<String>,
     /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set.
     pub overrides: BTreeMap<String, String>,
+    /// The node does not come back once it has stopped, like a pod.
+    pub ephemeral: bool,
 }
 
 /// Something that a version can need of a node, and that nodes of release 0.1 lack.

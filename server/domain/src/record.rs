@@ -80,6 +80,8 @@ pub enum RecordKey {
     Bundle(FleetName, u64),
     /// A node's capabilities and overrides, from feature level 12 on.
     NodeProfile(NodeId),
+    /// What became of a version, from feature level 12 on.
+    VersionHistory(FleetName, u64),
 }
 
 /// A persisted record that cannot be read.

@@ -54,7 +54,7 @@ impl Topic {
             | RecordKey::Freeze(_)
             | RecordKey::Orders(_)
             | RecordKey::Rollout(..) => Some(Self::Fleets),
-            RecordKey::Version(..) => Some(Self::Versions),
+            RecordKey::Version(..) | RecordKey::VersionHistory(..) => Some(Self::Versions),
             RecordKey::License | RecordKey::LicenseNotes => Some(Self::License),
             RecordKey::Token(_) | RecordKey::JoinToken(_) | RecordKey::TokenScope(_) => {
                 Some(Self::Tokens)

@@ -157,11 +157,12 @@ pub fn examine(
             Some(course) => course.back,
             None => look.back(&[], &[]),
         };
-        // While the newest version is not the completed one, there is no other way back.
-        let completed = state.completed_version(&fleet.name);
-        let back = match completed == fleet.newest {
-            true => back,
-            false => Some(completed),
+        // While the newest version is not the serving one, there is no other way back.
+        let serving = state.serving_version(&fleet.name);
+        let back = if serving == fleet.newest {
+            back
+        } else {
+            Some(serving)
         };
         out.back.extend(back.map(|back| (fleet.name.clone(), back)));
         let before = out.findings.len();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{HealthLimits, Look, recent::Count};
 use crate::series::{HOUR_MS, Kind, MINUTE_MS, Name, Packed, SeriesKey, Tier, floor};
-use crate::{EventKind, Millis, NodeState, VersionRecord};
+use crate::{Millis, NodeState, VersionRecord, VersionStatus};
 
 /// Minutes by which a version is judged.
 const MINUTES: u64 = 5;
@@ -94,24 +94,18 @@ impl Look<'_> {
             .collect()
     }
 
-    /// A version that every gateway refused served nothing, and neither has one that is still on its way.
+    /// Whether the fleet served the version, or some node does at present.
     fn was_served(&self, version: &VersionRecord) -> bool {
-        let newest = self.state.newest_version(self.fleet);
-        let is_newest = newest.is_some_and(|it| it.number == version.number);
         let mut nodes = self.state.nodes_of(self.fleet);
-        let applied = |number: Option<u64>| number == Some(version.number);
-        if nodes.any(|node| applied(node.applied.as_ref().map(|it| it.number))) {
-            return true;
+        nodes.any(|node| {
+            node.applied
+                .as_ref()
+                .is_some_and(|it| it.number == version.number)
+        }) || match self.state.version_status(self.fleet, version.number) {
+            VersionStatus::Served | VersionStatus::RolledBack => true,
+            VersionStatus::Ordered => version.number != self.state.serving_version(self.fleet),
+            VersionStatus::Staged | VersionStatus::Refused => false,
         }
-        let told = |kind| {
-            let mut events = self.state.events();
-            events.any(|event| {
-                event.kind == kind
-                    && applied(event.version)
-                    && event.fleet.as_ref() == Some(self.fleet)
-            })
-        };
-        !is_newest && (!told(EventKind::VersionRefused) || told(EventKind::VersionApplied))
     }
 
     /// The versions that living nodes serve.
@@ -309,14 +303,28 @@ impl<'a> Course<'a> {
 }
 
 impl Look<'_> {
-    /// The version to go back to from the newest, by which of them served well and which badly.
+    /// The version to go back to from the serving one, by which of them served well and which badly.
     pub(super) fn back(&self, well: &[&VersionRecord], badly: &[u64]) -> Option<u64> {
-        let newest = self.state.newest_version(self.fleet)?;
-        let differs = |it: &&VersionRecord| it.digest != newest.digest && it.has_document();
-        let proved = well.iter().rev().copied().find(differs);
-        let others = self.state.versions(self.fleet).map(AsRef::as_ref);
-        let mut others = others.filter(|it: &&VersionRecord| !badly.contains(&it.number));
-        let found = proved.or_else(|| others.find(|it| differs(it) && self.was_served(it)));
-        found.map(|version| version.number)
+        let candidates = self.state.rollback_candidates(self.fleet);
+        // Only so many versions are judged, so no older one can be among those that served well.
+        let numbers: Vec<u64> = candidates
+            .map(|it| it.number)
+            .take(MAX_VERSIONS + 1)
+            .collect();
+        // A rollout's windows prove a version that was replaced before it had a whole minute of statistics.
+        let has_passed = |number: u64| {
+            let rollout = self.state.rollout_of(self.fleet, number);
+            let batches = rollout.into_iter().flat_map(|it| &it.batches);
+            !badly.contains(&number)
+                && batches
+                    .filter(|it| it.passed)
+                    .any(|it| it.comparison.is_some())
+        };
+        let proved = numbers
+            .iter()
+            .find(|number| well.iter().any(|it| it.number == **number) || has_passed(**number));
+        proved
+            .or_else(|| numbers.iter().find(|it| !badly.contains(it)))
+            .copied()
     }
 }

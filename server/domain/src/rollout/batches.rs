@@ -6,7 +6,7 @@ use super::{Batch, Batches, Canary, Change, How, Member, Policy, Rules};
 use crate::{Amount, ClusterState, FleetName, NodeId, NodeRecord, NodeState};
 
 /// Every batch is spread over the values of this label.
-const ZONE: &str = "zone";
+pub(super) const ZONE: &str = "zone";
 
 /// A policy applied to a fleet's nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ fn policy(state: &ClusterState, (fleet, change): (&FleetName, Change), how: &How
 }
 
 /// One of each zone in turn. Nodes with traffic come first, because a canary must have some; drained ones come last.
-fn in_line(state: &ClusterState, nodes: Vec<&NodeRecord>) -> Vec<Member> {
+pub(super) fn in_line(state: &ClusterState, nodes: Vec<&NodeRecord>) -> Vec<Member> {
     let member = |node: &NodeRecord| {
         let recent = state.recent(node.id).into_iter().flatten();
         let had_traffic = recent.rev().take(6).any(|it| it.requests > 0);

@@ -1,11 +1,12 @@
 //! Staged rollouts. A rollout is a record in the state; the leader looks at nodes and statistics, [`next_step`] decides, and `apply`
 //! takes the step if the record is still the one that was looked at. So whoever leads next goes on, and no step is taken twice.
 //!
-//! Going back publishes nothing: the newest version stays the failed one, and nodes get new orders for the last completed one.
+//! Going back publishes nothing: the newest version stays the failed one, and nodes get new orders for the serving one.
 
 mod batches;
 mod evidence;
 mod judge;
+mod membership;
 mod planner;
 mod policy;
 mod reason;
@@ -22,6 +23,7 @@ use crate::{Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord};
 pub use batches::{Plan, plan_batches};
 pub use evidence::Evidence;
 pub use judge::{ComparedEndpoint, Comparison, Figures, Judgement, Verdict};
+pub use membership::MEMBERSHIP_LEVEL;
 pub use planner::{Seen, Step, next_step};
 pub use policy::{Amount, Batches, Canary, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
 pub use reason::{Culprit, Reason, Share, Subject};
@@ -55,7 +57,7 @@ pub struct NodeOrder {
 /// The orders of a fleet that has had a staged rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Orders {
-    /// The last completed version, for every node without an order of its own.
+    /// The serving version, for every node without an order of its own.
     pub base: NodeOrder,
     /// An entry goes only when `base` gets a newer generation, or its node would ignore `base`.
     pub nodes: OrdMap<NodeId, NodeOrder>,
@@ -158,7 +160,7 @@ pub struct Rollout {
     /// What its nodes serve afterwards.
     pub version: u64,
     pub digest: Digest,
-    /// The last completed version when it began.
+    /// The serving version, to which a failure goes back.
     pub from: u64,
     pub author: String,
     pub how: How,

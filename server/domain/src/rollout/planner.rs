@@ -43,9 +43,11 @@ pub enum Step {
     Observe(Option<Reason>, Comparison),
     /// Go back or halt, as the rules say.
     Fail(Reason, Option<Comparison>),
-    /// The nodes are back at the last completed version.
+    /// The nodes are back at the serving version.
     Returned,
     EndWatch,
+    /// Nodes that joined the fleet, or came back, become members.
+    Join(Vec<NodeId>),
 }
 
 /// `None`: wait.
@@ -62,15 +64,23 @@ pub fn next_step(
         now,
     };
     match rollout.phase {
-        Phase::Preparing => look.gone().or_else(|| look.preparing()),
-        Phase::Switching => (look.trouble().or_else(|| look.gone())).or_else(|| look.switching()),
+        Phase::Preparing => look.membership().or_else(|| look.preparing()),
+        Phase::Switching => {
+            (look.trouble().or_else(|| look.membership())).or_else(|| look.switching())
+        }
         Phase::Verifying | Phase::AwaitingApproval => {
-            (look.trouble().or_else(|| look.gone())).or_else(|| look.verifying())
+            (look.trouble().or_else(|| look.membership())).or_else(|| look.verifying())
         }
         Phase::RollingBack => (!look.is_anybody_returning()).then_some(Step::Returned),
         Phase::Complete => look.watching(rollout.watched_until_ms?),
         Phase::Halted | Phase::RolledBack | Phase::Superseded => None,
     }
+}
+
+enum Preparation {
+    Done,
+    Pending,
+    Refused(Reason),
 }
 
 struct Look<'a> {
@@ -108,13 +118,39 @@ impl<'a> Look<'a> {
         (self.node(member)).is_some_and(|node| self.rollout.has_switched(member, node, epoch))
     }
 
+    /// Nodes join first, so that they can take the place of those that left.
+    fn membership(&self) -> Option<Step> {
+        if !self.follows_fleet() {
+            return self.gone();
+        }
+        let newcomers = self.rollout.newcomers(self.state);
+        let drained = || {
+            Some(Step::LeaveOut(vec![
+                self.rollout.drained_canary(self.state)?,
+            ]))
+        };
+        let join = (!newcomers.is_empty()).then_some(Step::Join(newcomers));
+        join.or_else(|| self.gone()).or_else(drained)
+    }
+
+    fn follows_fleet(&self) -> bool {
+        self.rollout.follows_fleet(self.state)
+    }
+
+    /// A version that no node has tried must not become the one that every new node gets.
+    fn waits_for_nodes(&self) -> bool {
+        self.follows_fleet() && self.rollout.members().next().is_none()
+    }
+
     /// Stopped nodes are left out at once, silent ones after their deadline. A carried canary must not keep a third version waiting.
     fn gone(&self) -> Option<Step> {
         let is_gone = |member: &&Member| match self.node(member) {
             None => true,
             Some(node) if node.state == NodeState::Active => false,
             Some(node) => {
-                (member.carried && member.ordered.is_none()) || self.is_late(node.state_since_ms)
+                (member.carried && member.ordered.is_none())
+                    || (self.state.is_ephemeral(node.id) && !self.has_switched(member))
+                    || self.is_late(node.state_since_ms)
             }
         };
         let gone = self.rollout.members().filter(is_gone);
@@ -122,7 +158,7 @@ impl<'a> Look<'a> {
         (!gone.is_empty()).then_some(Step::LeaveOut(gone))
     }
 
-    /// Whether a living node has yet to follow its order back to the last completed version, and still has time.
+    /// Whether a living node has yet to follow its order back to the serving version, and still has time.
     fn is_anybody_returning(&self) -> bool {
         let epoch = self.state.meta().epoch;
         let is_returning = |node: &NodeRecord| {
@@ -151,7 +187,7 @@ impl<'a> Look<'a> {
             }
         }
         match silent {
-            _ if self.rollout.is_paused() => None,
+            _ if self.rollout.is_paused() || self.waits_for_nodes() => None,
             // One that has just come back has its own time.
             Some(member) => {
                 let back_ms = self.node(member)?.state_since_ms;
@@ -162,7 +198,7 @@ impl<'a> Look<'a> {
     }
 
     /// A node that was told to switch refuses, takes too long, or falls silent. Of many machines one dies now and then for reasons
-    /// of its own, so a tenth of the switched ones must.
+    /// of its own, so a tenth of the switched ones must. A canary always counts, or a version could take down one after another.
     fn trouble(&self) -> Option<Step> {
         let (mut ordered, mut lost) = (0, Vec::new());
         for member in self.rollout.members() {
@@ -180,16 +216,22 @@ impl<'a> Look<'a> {
             }
         }
         let node = lost.first()?.culprit();
-        (lost.len() * 10 >= ordered).then_some(Step::Fail(Reason::Lost { node }, None))
+        let is_canary =
+            self.follows_fleet() && self.rollout.at == 0 && self.rollout.rules.has_canary;
+        (is_canary || lost.len() * 10 >= ordered).then_some(Step::Fail(Reason::Lost { node }, None))
     }
 
     fn switching(&self) -> Option<Step> {
         let rollout = self.rollout;
+        if self.waits_for_nodes() {
+            return None;
+        }
         let batch = rollout.batches.get(rollout.at);
         let batch = || batch.into_iter().flat_map(|it| it.members());
         if batch().all(|it| self.has_switched(it)) {
             // Nobody would be left to compare the last batch with: it is watched instead.
-            let is_last = rollout.members().all(|it| it.ordered.is_some());
+            let expects_more = self.follows_fleet() && rollout.at + 1 < rollout.batches.len();
+            let is_last = rollout.members().all(|it| it.ordered.is_some()) && !expects_more;
             let was_judged = rollout
                 .batches
                 .iter()
@@ -209,8 +251,36 @@ impl<'a> Look<'a> {
         let room = (rollout.rules.max_unavailable as usize).saturating_sub(away);
         let waiting = batch().filter(|it| it.ordered.is_none() && self.is_active(it));
         let carried = batch().filter(|it| it.carried && it.ordered.is_none());
-        let next: Vec<_> = waiting.take(room).map(|it| it.id).collect();
+        let mut next = Vec::new();
+        for member in waiting.take(room) {
+            match self.late_preparation(member) {
+                Preparation::Done => next.push(member.id),
+                Preparation::Pending => {}
+                Preparation::Refused(reason) => return Some(Step::Fail(reason, None)),
+            }
+        }
         (!next.is_empty() && carried.count() <= room).then_some(Step::Switch(next))
+    }
+
+    /// A node that does not answer in time gets its order all the same, and then has the deadline for that.
+    fn late_preparation(&self, member: &Member) -> Preparation {
+        if !self.rollout.needs_late_preparation(self.state, member) {
+            return Preparation::Done;
+        }
+        let is_accepted = || {
+            let mut accepted = self.rollout.accepted.iter();
+            accepted
+                .any(|it| matches!(it, Reason::NotPrepared { node, .. } if node.id == member.id))
+        };
+        let joined_ms = self.node(member).map_or(0, |it| it.state_since_ms);
+        match self.seen.prepared.get(&member.id) {
+            Some(Some(text)) if !is_accepted() => Preparation::Refused(Reason::NotPrepared {
+                node: member.culprit(),
+                text: text.clone(),
+            }),
+            None if !self.is_late(joined_ms) => Preparation::Pending,
+            _ => Preparation::Done,
+        }
     }
 
     fn verifying(&self) -> Option<Step> {

@@ -89,7 +89,7 @@ impl Transaction<'_> {
 
     /// Runs a command that nobody asked for. What people will ask about is written down, too.
     pub(super) fn run_unasked(&mut self, command: &Command) -> Result<Applied, Rejected> {
-        if self.state.is_forming() || !is_asked_about(command) {
+        if self.state.is_forming() || !is_asked_about(self.state, command) {
             return self.run(command);
         }
         let leader = self.state.meta.leader;
@@ -146,8 +146,15 @@ impl Transaction<'_> {
     }
 }
 
-fn is_asked_about(command: &Command) -> bool {
+fn is_asked_about(state: &ClusterState, command: &Command) -> bool {
     match command {
+        // Pods come and go so often that they would push people's actions out of the trail.
+        Command::RegisterNodeWith { profile, .. } => !profile.ephemeral,
+        Command::SetNodeState { node_id, .. } | Command::ReturnLease { node_id, .. }
+            if state.is_ephemeral(*node_id) =>
+        {
+            false
+        }
         Command::SetNodeState { to, .. } => matches!(to, NodeState::Down | NodeState::Removed),
         Command::LeaveNode { .. }
         | Command::ReturnLease { .. }

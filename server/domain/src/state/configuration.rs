@@ -92,10 +92,24 @@ impl Transaction<'_> {
             return Ok(Applied::Unchanged);
         };
         let now = self.now;
-        let mut node = self.node_mut(*node_id)?;
+        let before = self.state.node(*node_id).cloned();
+        let before = before.ok_or(Rejected::NoSuchNode(*node_id))?;
         let order = (*epoch, *generation);
+        let is_stale =
+            (before.applied.as_ref()).is_some_and(|it| order < (it.epoch, it.generation));
+        // After a restore, a node may name a number that is another version's here.
+        let is_known =
+            (self.state.version(&before.fleet, *number)).is_some_and(|it| it.digest == *digest);
+        if is_known && !is_stale {
+            match refusal {
+                Some(_) => self.note_refused(&before.fleet, *number),
+                None => self.note_applied(&before, *number),
+            }
+        }
+        let keeps_refusal = self.state.is_fallback(&before, *number);
+        let mut node = self.node_mut(*node_id)?;
         let last = node.applied.as_ref();
-        if last.is_some_and(|applied| order < (applied.epoch, applied.generation)) {
+        if is_stale {
             return Err(Rejected::StaleAcknowledgement {
                 epoch: *epoch,
                 generation: *generation,
@@ -126,7 +140,7 @@ impl Transaction<'_> {
         if same {
             return Ok(Applied::Unchanged);
         }
-        node.refusal = None;
+        node.refusal.take_if(|_| !keeps_refusal);
         node.applied = Some(AppliedVersion {
             epoch: *epoch,
             generation: *generation,

@@ -55,6 +55,7 @@ impl Transaction<'_> {
         // Each is named once: nothing to look for among thousands.
         for number in versions.keys() {
             self.changed_once(RecordKey::Version(name.clone(), *number));
+            self.forget_history(name, *number);
         }
         self.forget_files();
         let tokens = self.state.join_tokens.values();

@@ -27,6 +27,9 @@ impl Transaction<'_> {
         if node.lease_until_ms != until_ms {
             return Err(Rejected::LeaseReplaced(node_id));
         }
+        if self.state.is_ephemeral(node_id) {
+            return self.remove_node(node_id, false, "stopped");
+        }
         self.apply_leave_node(node_id, hold_seat)
     }
 
@@ -34,6 +37,20 @@ impl Transaction<'_> {
         &mut self,
         node_id: NodeId,
         hold_seat: bool,
+    ) -> Result<Applied, Rejected> {
+        let reason = if hold_seat {
+            "stopped by its operator"
+        } else {
+            "left for good"
+        };
+        self.remove_node(node_id, hold_seat, reason)
+    }
+
+    fn remove_node(
+        &mut self,
+        node_id: NodeId,
+        hold_seat: bool,
+        reason: &str,
     ) -> Result<Applied, Rejected> {
         let now = self.now;
         let mut node = self.node_mut(node_id)?;
@@ -56,15 +73,10 @@ impl Transaction<'_> {
         if !hold_seat {
             self.forget_operation(node_id);
         }
-        let how = if hold_seat {
-            "stopped by its operator"
-        } else {
-            "left for good"
-        };
-        self.remember_node(&node, how);
+        self.remember_node(&node, reason);
         self.event(
             EventKind::NodeRemoved,
-            format!("{} removed: {how}", node.name),
+            format!("{} removed: {reason}", node.name),
         )
         .node(&node);
         Ok(Applied::Done)

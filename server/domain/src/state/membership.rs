@@ -5,7 +5,7 @@ use uuid::Uuid;
 use super::{Fleet, Transaction};
 use crate::{
     Applied, EventKind, FleetName, IdempotencyRecord, ManagerChange, ManagerId, ManagerRecord,
-    Millis, NodeState, RecordKey, Rejected, TokenRecord, Topic,
+    Millis, NodeRecord, NodeState, RecordKey, Rejected, TokenRecord, Topic,
 };
 
 /// How long minute windows are kept.
@@ -156,6 +156,11 @@ impl Transaction<'_> {
             EventKind::FeatureLevelRaised,
             format!("{by} raised the feature level from {before} to {level}"),
         );
+        if self.state.tracks_serving() {
+            for fleet in self.state.fleets.keys().cloned().collect::<Vec<_>>() {
+                self.fall_back_if_refused(&fleet);
+            }
+        }
         Ok(Applied::Done)
     }
 
@@ -188,19 +193,31 @@ impl Transaction<'_> {
         }
     }
 
-    /// A removed node's record goes when its last minute has run out.
+    /// A removed node's record goes when its last minute has run out, and much sooner if the node is ephemeral.
     fn forget_removed_nodes(&mut self) {
-        let oldest = self.now.saturating_sub(KEEP_WINDOWS_MS);
+        /// Long enough for a restarted container to find its sample sequences again.
+        const KEEP_EPHEMERAL_MS: u64 = 60_000;
+        let oldest = |node: &NodeRecord| {
+            let keep_ms = if self.state.is_ephemeral(node.id) {
+                KEEP_EPHEMERAL_MS
+            } else {
+                KEEP_WINDOWS_MS
+            };
+            self.now.saturating_sub(keep_ms)
+        };
         let over: Vec<_> = self
             .state
             .nodes
             .values()
-            .filter(|node| node.state == NodeState::Removed && node.state_since_ms < oldest)
+            .filter(|node| node.state == NodeState::Removed && node.state_since_ms < oldest(node))
             .cloned()
             .collect();
         for node in over {
             self.remember_forgotten(&node);
             let id = node.id;
+            if self.state.is_ephemeral(id) {
+                self.forget_own_order(&node);
+            }
             self.state.nodes.remove(&id);
             self.state.recent.remove(&id);
             self.changed(RecordKey::Node(id));

@@ -29,11 +29,13 @@ mod persist;
 mod pruning;
 mod read;
 mod recording;
+mod rollout_members;
 mod rollout_steps;
 mod rollouts;
 mod seat_count;
 mod secret;
 mod series;
+mod serving;
 mod sharing;
 mod staging;
 mod summary;
@@ -56,12 +58,12 @@ use crate::rollout::Orders;
 use crate::series::Windows;
 use crate::{
     Applied, AuditAnchor, AuditRecord, BackupStatus, Changes, ClockRecord, Command, Digest,
-    DrainOrder, Event, FileDrift, FleetName, FormerGroup, FormerNode, Freeze, GatewayKind, How,
-    IdempotencyRecord, JoinTokenRecord, Keyring, Labels, LicenseNotes, LicenseRecord, LicenseState,
-    LogEntry, ManagerId, ManagerRecord, Millis, NodeCertificate, NodeId, NodeMove, NodeNote,
-    NodeProfile, Outcome, Policy, RecentSample, Rejected, Rollout, SecretRecord, SeriesMeta,
-    StagedBody, TokenId, TokenRecord, TokenScope, Trouble, VersionRecord, WindowKey,
-    statistics::NodeWindow,
+    DrainOrder, Event, EventKind, FileDrift, FleetName, FormerGroup, FormerNode, Freeze,
+    GatewayKind, How, IdempotencyRecord, JoinTokenRecord, Keyring, Labels, LicenseNotes,
+    LicenseRecord, LicenseState, LogEntry, ManagerId, ManagerRecord, Millis, NodeCertificate,
+    NodeId, NodeMove, NodeNote, NodeProfile, Outcome, Policy, RecentSample, Rejected, Rollout,
+    SecretRecord, SeriesMeta, StagedBody, TokenId, TokenRecord, TokenScope, Trouble,
+    VersionHistory, VersionRecord, WindowKey, statistics::NodeWindow,
 };
 pub use files::StoredFile;
 use node_table::NodeTable;
@@ -128,6 +130,7 @@ pub struct ClusterState {
     /// The files that each version names.
     pub(crate) bundles: OrdMap<(FleetName, u64), Vec<Digest>>,
     pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
+    pub(crate) version_histories: OrdMap<(FleetName, u64), VersionHistory>,
 }
 
 /// Facts about the state as a whole.
@@ -356,6 +359,14 @@ impl Transaction<'_> {
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
             Command::SetNodeProfile { node_id, profile } => {
                 self.apply_set_node_profile(*node_id, profile)
+            }
+            Command::RegisterNodeWith {
+                registration,
+                profile,
+            } => self.apply_register_node_with(registration, profile),
+            Command::ReportRefusedEnrollment { message } => {
+                self.event(EventKind::EnrollmentRefused, message);
+                Ok(Applied::Done)
             }
         }
     }

@@ -1,15 +1,20 @@
 //! Stores node profiles, and answers which capabilities a node has.
 
 use super::{ClusterState, Transaction};
-use crate::{Applied, Capability, NodeId, NodeProfile, NodeRecord, RecordKey, Rejected};
+use crate::{
+    Applied, Capability, NodeId, NodeProfile, NodeRecord, NodeRegistration, RecordKey, Rejected,
+};
 
 impl ClusterState {
     pub fn node_profile(&self, node: NodeId) -> Option<&NodeProfile> {
         self.node_profiles.get(&node)
     }
 
-    /// A profile is stored shortly after its node registers, and not at all below its feature level. Until then the program's
-    /// version decides.
+    pub fn is_ephemeral(&self, node: NodeId) -> bool {
+        self.node_profile(node).is_some_and(|it| it.ephemeral)
+    }
+
+    /// No profile is stored below its feature level. Then the program's version decides.
     pub fn has_capability(&self, node: &NodeRecord, capability: Capability) -> bool {
         match self.node_profile(node.id) {
             Some(profile) => profile.capabilities.contains(capability.name()),
@@ -27,6 +32,16 @@ impl ClusterState {
 }
 
 impl Transaction<'_> {
+    pub(super) fn apply_register_node_with(
+        &mut self,
+        registration: &NodeRegistration,
+        profile: &NodeProfile,
+    ) -> Result<Applied, Rejected> {
+        let registered = self.apply_register_node(registration)?;
+        self.apply_set_node_profile(registration.node_id, profile)?;
+        Ok(registered)
+    }
+
     pub(super) fn apply_set_node_profile(
         &mut self,
         node_id: NodeId,

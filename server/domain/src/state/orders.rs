@@ -2,7 +2,9 @@
 
 use super::{ClusterState, Transaction};
 use crate::rollout::Orders;
-use crate::{Change, FleetName, Member, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout};
+use crate::{
+    Change, FleetName, Member, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout, VersionStatus,
+};
 
 impl ClusterState {
     /// The order that stands for a node.
@@ -11,16 +13,12 @@ impl ClusterState {
         own.unwrap_or_else(|| self.base_order(&node.fleet))
     }
 
-    /// The last version that reached the whole fleet, or was sent to all of it at once; 0 before the first.
-    pub fn completed_version(&self, fleet: &FleetName) -> u64 {
-        self.base_order(fleet).version
-    }
-
     pub(crate) fn own_order(&self, node: &NodeRecord) -> Option<NodeOrder> {
         self.orders.get(&node.fleet)?.nodes.get(&node.id).copied()
     }
 
-    fn base_order(&self, fleet: &FleetName) -> NodeOrder {
+    /// The order of every node that has none of its own.
+    pub fn base_order(&self, fleet: &FleetName) -> NodeOrder {
         match (self.orders.get(fleet), self.fleets.get(fleet)) {
             (Some(orders), _) => orders.base,
             (None, Some(fleet)) => NodeOrder {
@@ -48,6 +46,19 @@ impl Transaction<'_> {
         change(orders.or_insert(Orders { base, nodes }), generation);
         self.changed(RecordKey::Orders(fleet.clone()));
         generation
+    }
+
+    /// For a node whose record goes. Should it come back, the fleet's order must be newer than the one that it had.
+    pub(super) fn forget_own_order(&mut self, node: &NodeRecord) {
+        let Some(own) = self.state.own_order(node) else {
+            return;
+        };
+        self.change_orders(&node.fleet, |orders, generation| {
+            orders.nodes.remove(&node.id);
+            if own.generation > orders.base.generation {
+                orders.base.generation = generation;
+            }
+        });
     }
 
     /// All nodes at once.
@@ -115,6 +126,14 @@ impl Transaction<'_> {
         if let Some(gateway) = gateway {
             self.state.fleet_gateways.insert(fleet.clone(), gateway);
             self.changed(RecordKey::FleetGateway(fleet.clone()));
+        }
+        if rollout.change == Change::Version {
+            let status = if is_back {
+                VersionStatus::RolledBack
+            } else {
+                VersionStatus::Served
+            };
+            self.set_version_status(fleet, rollout.version, status);
         }
         let known = self.state.nodes.clone();
         self.change_orders(fleet, |orders, generation| {

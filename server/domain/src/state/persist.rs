@@ -85,6 +85,10 @@ impl ClusterState {
             RecordKey::Rollout(fleet, id) => self.rollout(fleet, *id).map(encode),
             RecordKey::Labels(id) => self.labels.get(id).map(encode),
             RecordKey::NodeProfile(id) => self.node_profiles.get(id).map(encode),
+            RecordKey::VersionHistory(fleet, number) => self
+                .version_histories
+                .get(&(fleet.clone(), *number))
+                .map(encode),
             RecordKey::File(fleet, sha256) => self.file(fleet, sha256).map(encode),
             RecordKey::Bundle(fleet, number) => self.files_of(fleet, *number).as_ref().map(encode),
         }
@@ -179,6 +183,10 @@ impl ClusterState {
                     .keys()
                     .copied()
                     .map(RecordKey::NodeProfile),
+            )
+            .chain(
+                (self.version_histories.keys())
+                    .map(|it| RecordKey::VersionHistory(it.0.clone(), it.1)),
             )
     }
 
@@ -319,6 +327,10 @@ impl ClusterState {
             }
             RecordKey::NodeProfile(id) => {
                 self.node_profiles.insert(*id, decode(&key, value)?);
+            }
+            RecordKey::VersionHistory(fleet, number) => {
+                self.version_histories
+                    .insert((fleet.clone(), *number), decode(&key, value)?);
             }
             RecordKey::FleetGateway(name) => {
                 self.fleet_gateways

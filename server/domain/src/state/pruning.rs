@@ -9,6 +9,7 @@ use imbl::OrdMap;
 use super::{ClusterState, Transaction};
 use crate::{
     Applied, Command, EventKind, FleetName, NodeState, RecordKey, Rejected, VersionRecord,
+    VersionStatus,
 };
 
 /// Documents that a fleet keeps where nothing else is said.
@@ -80,6 +81,14 @@ impl ClusterState {
         distinct.map(|version| version.number).collect()
     }
 
+    /// The version that the fleet falls back to if its nodes refuse the serving one.
+    fn fallback(&self, fleet: &FleetName) -> Option<u64> {
+        let serving = self.serving_version(fleet);
+        let is_open =
+            self.tracks_serving() && self.version_status(fleet, serving) == VersionStatus::Ordered;
+        is_open.then(|| self.last_served_before(fleet, serving))?
+    }
+
     /// Versions that a node serves or has refused, as far as it may come back, and those that a rollout may go back to.
     fn needed(&self, fleet: &FleetName) -> BTreeSet<u64> {
         let nodes = self.nodes_of(fleet);
@@ -93,8 +102,9 @@ impl ClusterState {
                     .chain(refused)
                     .chain([self.order(node).version])
             })
-            .chain([self.completed_version(fleet)])
+            .chain([self.serving_version(fleet)])
             .chain(self.way_back(fleet))
+            .chain(self.fallback(fleet))
             .collect()
     }
 }
@@ -122,6 +132,9 @@ impl Transaction<'_> {
         }
         for number in &prunable.records {
             versions.remove(number);
+        }
+        for number in &prunable.records {
+            self.forget_history(fleet, *number);
         }
         let gone: BTreeSet<_> = prunable
             .documents

@@ -3,8 +3,8 @@
 use super::{Transaction, plural};
 use crate::rollout::WATCH_MS;
 use crate::{
-    Action, Applied, Change, Comparison, EventKind, FleetName, How, NodeId, Phase, Reason,
-    Rejected, Rollout, Step,
+    Action, Applied, Change, Comparison, EventKind, FleetName, How, Phase, Reason, Rejected,
+    Rollout, Step,
 };
 
 /// Findings that one rollout can be told to live with.
@@ -46,7 +46,8 @@ impl Transaction<'_> {
                     member.ordered = Some(ordered);
                 }
             }
-            Step::LeaveOut(nodes) => self.leave_out(it, nodes),
+            Step::LeaveOut(nodes) => self.release_members(it, nodes),
+            Step::Join(nodes) => self.join_rollout(it, nodes),
             Step::Verify => {
                 keep(it, None);
                 self.enter(it, Phase::Verifying);
@@ -120,50 +121,16 @@ impl Transaction<'_> {
         Ok(Applied::Rollout { id })
     }
 
-    fn enter(&self, rollout: &mut Rollout, phase: Phase) {
+    pub(super) fn enter(&self, rollout: &mut Rollout, phase: Phase) {
         rollout.phase = phase;
         rollout.since_ms = self.now;
     }
 
-    fn leave_out(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
-        self.order_back(rollout, |it| it.ordered.is_none() && nodes.contains(&it.id));
-        let mut names = Vec::new();
-        let members = rollout.batches.iter_mut().flat_map(|it| &mut it.members);
-        for member in members.filter(|it| nodes.contains(&it.id)) {
-            member.left_out = true;
-            member.carried = false;
-            names.push(member.name.clone());
-        }
-        let who = match names.as_slice() {
-            [one] => one.clone(),
-            many => plural(many.len(), "node"),
-        };
-        let text = format!("the rollout of {} goes on without {who}", rollout.subject());
-        self.tell(rollout, EventKind::RolloutAdvanced, text);
-        // Or a whole batch would be the first to try the change.
-        let [first, later @ ..] = rollout.batches.as_mut_slice() else {
-            return;
-        };
-        if first.passed || first.members().next().is_some() {
-            return;
-        }
-        let stand_in = later.iter_mut().find_map(|batch| {
-            let at = batch.members.iter().position(|it| !it.left_out)?;
-            Some(batch.members.remove(at))
-        });
-        first.members.extend(stand_in);
-        rollout.batches.retain(|it| !it.members.is_empty());
-        if rollout.phase == Phase::Verifying {
-            rollout
-                .reason
-                .take_if(|it| matches!(it, Reason::Backend { .. }));
-            self.enter(rollout, Phase::Switching);
-        }
-    }
-
     fn pass(&mut self, rollout: &mut Rollout) {
         let is_last = rollout.members().all(|it| it.ordered.is_some());
-        if rollout.at == 0 && rollout.rules.approval && !is_last {
+        // Nodes that join later would take the version without anybody's approval.
+        let has_more = !is_last || rollout.follows_fleet(self.state);
+        if rollout.at == 0 && rollout.rules.approval && has_more {
             // The comparison goes on while people think.
             rollout.phase = Phase::AwaitingApproval;
             rollout.batches[0].passed = true;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{ClusterState, Transaction, plural};
 use crate::{
     Applied, Change, Digest, EventKind, FleetName, GatewayKind, How, NodeId, Phase, Publication,
-    Reason, RecordKey, Rejected, Rollout, plan_batches,
+    Reason, RecordKey, Rejected, Rollout, VersionHistory, VersionStatus, plan_batches,
 };
 
 /// Of each fleet. Up to half of them are kept beyond their turn, because their content is refused.
@@ -37,7 +37,7 @@ impl ClusterState {
     /// Where a staged rollout would go back to, or has: always possible, whatever a check would say today.
     pub fn way_back(&self, fleet: &FleetName) -> Option<u64> {
         let latest = self.latest_rollout(fleet)?;
-        let completed = self.completed_version(fleet);
+        let completed = self.serving_version(fleet);
         match self.fleet(fleet)?.newest == completed {
             true => (latest.change == Change::Version).then_some(latest.from),
             false => Some(completed),
@@ -47,10 +47,15 @@ impl ClusterState {
     /// Whether a publication goes to all nodes at once, or why it goes nowhere.
     fn goes_at_once(&self, asked: &Publication, how: &How) -> Result<bool, Rejected> {
         let fleet = &asked.fleet;
-        let completed = self.version(fleet, self.completed_version(fleet));
+        let completed = self.version(fleet, self.serving_version(fleet));
         let has_served = |number| {
             let rollout = self.rollout_of(fleet, number);
+            let is_untried = || {
+                let status = self.version_status(fleet, number);
+                matches!(status, VersionStatus::Staged | VersionStatus::Refused)
+            };
             rollout.is_none_or(|it| it.phase == Phase::Complete)
+                && !(self.tracks_serving() && is_untried())
         };
         if how.back_to.is_some_and(has_served)
             || completed.is_some_and(|it| it.digest == asked.digest)
@@ -93,10 +98,16 @@ impl Transaction<'_> {
         let fleet = &asked.fleet;
         let at_once = self.state.goes_at_once(asked, how)?;
         self.state.expect_parent(asked)?;
+        let mut history = VersionHistory {
+            status: VersionStatus::Staged,
+            replaces: self.state.serving_version(fleet),
+            is_rollback: how.back_to.is_some(),
+        };
         if !at_once {
             // So that the nodes stay where they are.
             self.change_orders(fleet, |_, _| {});
             let (number, _) = self.add_published(asked);
+            self.store_history(fleet, number, history);
             let what = (Change::Version, number, asked.digest);
             return Ok(Applied::RollingOut {
                 number,
@@ -105,6 +116,12 @@ impl Transaction<'_> {
             });
         }
         let (number, generation) = self.add_published(asked);
+        history.status = VersionStatus::Ordered;
+        self.store_history(fleet, number, history);
+        let replaced = self.state.version(fleet, history.replaces);
+        if history.is_rollback && replaced.is_some_and(|it| it.digest != asked.digest) {
+            self.set_version_status(fleet, history.replaces, VersionStatus::RolledBack);
+        }
         if self.state.orders.contains_key(fleet) {
             self.give_way(asked, how, number);
             self.order_all(fleet, number);
@@ -151,7 +168,7 @@ impl Transaction<'_> {
                 other.command("abort")
             )));
         }
-        let number = self.state.completed_version(fleet);
+        let number = self.state.serving_version(fleet);
         let Some(version) = self.state.version(fleet, number) else {
             let text = format!("fleet {fleet} has no version yet: publish one first");
             return Err(Rejected::RolloutState(text));
@@ -189,7 +206,7 @@ impl Transaction<'_> {
             change,
             version,
             digest,
-            from: self.state.completed_version(fleet),
+            from: self.state.serving_version(fleet),
             author: author.into(),
             how: how.clone(),
             rules: plan.rules,

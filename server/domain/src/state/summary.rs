@@ -64,7 +64,11 @@ impl Summary {
                 self.before = Some(time_line(*from_ms));
                 self.after = Some(time_line(*to_ms));
             }
-            (Command::RegisterNode(registration), _) => {
+            (
+                Command::RegisterNode(registration)
+                | Command::RegisterNodeWith { registration, .. },
+                _,
+            ) => {
                 self.after = state.node(registration.node_id).map(node_line);
             }
             (
@@ -234,7 +238,7 @@ fn urgent(how: &How) -> String {
 
 fn before_of_nodes(state: &ClusterState, command: &Command) -> Summary {
     match command {
-        Command::RegisterNode(registration) => {
+        Command::RegisterNode(registration) | Command::RegisterNodeWith { registration, .. } => {
             Summary::new("register-node", registration.name.as_str())
                 .fleet(&registration.fleet)
                 .before(state.node(registration.node_id).map(node_line))

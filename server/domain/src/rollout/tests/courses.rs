@@ -211,7 +211,7 @@ fn an_abort_within_the_hour_returns_the_whole_fleet() {
     world.steer(Action::Abort).expect("aborted");
     world.settle();
     assert_eq!(
-        (world.serving(), world.state.completed_version(&fleet())),
+        (world.serving(), world.state.serving_version(&fleet())),
         (vec![1; 4], 1)
     );
 }
@@ -243,12 +243,13 @@ fn a_canary_that_is_stopped_gets_a_stand_in_and_one_that_falls_silent_fails() {
         hold_seat: true,
     });
     world.run_well(30);
-    assert_eq!(world.serving(), [1, 2, 1]);
-    world.set_state(2, NodeState::Unreachable);
+    // From the zone of the one that stopped.
+    assert_eq!(world.serving(), [2, 1, 1]);
+    world.set_state(1, NodeState::Unreachable);
     world.settle();
     assert_eq!(
         world.reason(),
-        "gw-0002 became unreachable after its switch"
+        "gw-0001 became unreachable after its switch"
     );
     world.join(0);
     world.obey();

@@ -2,8 +2,10 @@
 
 mod courses;
 mod judging;
+mod membership;
 mod planning;
 mod properties;
+mod serving;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,11 +16,13 @@ use uuid::Uuid;
 use super::*;
 use crate::{
     Applied, BackendSample, Claims, ClusterState, Command, EndpointSample, EventKind,
-    FEATURE_LEVEL, LicenseRecord, LiveSample, LogEntry, NodeRegistration, NodeState, Publication,
-    Rejected, Role, Sample, SampleStream, Sketch, TokenRecord,
+    FEATURE_LEVEL, LicenseRecord, LiveSample, LogEntry, NodeProfile, NodeRegistration, NodeState,
+    Publication, Rejected, Role, Sample, SampleStream, Sketch, TokenRecord,
 };
 
 const START: Millis = 1_800_000_000_000;
+/// Nodes from this number on are ephemeral.
+const FIRST_POD: usize = 5_000;
 const SAMPLE_MS: u64 = 10_000;
 
 /// What a node counts in ten seconds: by endpoint, so many answers with a status and a latency.
@@ -167,7 +171,11 @@ impl World {
     }
 
     fn join(&mut self, number: usize) {
-        self.done(Command::RegisterNode(NodeRegistration {
+        let profile = NodeProfile {
+            ephemeral: number >= FIRST_POD,
+            ..NodeProfile::default()
+        };
+        let registration = NodeRegistration {
             node_id: id(number),
             store_id: Uuid::nil(),
             fleet: fleet(),
@@ -178,7 +186,11 @@ impl World {
             gateway_version: String::new(),
             version: String::new(),
             lease_until_ms: 2 * START,
-        }));
+        };
+        self.done(Command::RegisterNodeWith {
+            registration,
+            profile,
+        });
         // Neighbours by name share a zone, so that an order by name would not spread.
         let labels = [("zone".to_owned(), format!("z{}", number / 2 % 3))].into();
         self.done(Command::SetLabels {
@@ -282,6 +294,16 @@ impl World {
         });
     }
 
+    /// A clean stop.
+    fn stop(&mut self, number: usize) {
+        let node = self.state.node(id(number)).expect("a node");
+        self.done(Command::ReturnLease {
+            node_id: node.id,
+            until_ms: node.lease_until_ms,
+            hold_seat: true,
+        });
+    }
+
     /// The node follows its order, or refuses it. It never gets one that is older than what it has acknowledged.
     fn answer(&mut self, node: &NodeRecord, refusal: Option<&str>) {
         let order = self.state.order(node);
@@ -299,7 +321,10 @@ impl World {
             epoch: self.state.meta().epoch,
             generation: order.generation,
             number: order.version,
-            digest: Digest::default(),
+            digest: self
+                .state
+                .version(&fleet(), order.version)
+                .map_or_else(Digest::default, |it| it.digest),
             rendered: Digest::default(),
             refusal: refusal.map(Into::into),
         });

@@ -165,7 +165,7 @@ proptest! {
             world.happen(what, nodes, &mut content);
             let ordered = world.state.nodes().map(|it| world.state.order(it).version);
             let mut versions: BTreeSet<_> = ordered.collect();
-            versions.insert(world.state.completed_version(&fleet()));
+            versions.insert(world.state.serving_version(&fleet()));
             prop_assert!(versions.len() <= 2, "{versions:?}");
         }
         // From here on nodes obey, and people let it go on.
@@ -174,6 +174,9 @@ proptest! {
             let rollout = world.rollout();
             if rollout.is_over() {
                 break;
+            }
+            if world.active().is_empty() {
+                world.join(0);
             }
             let action = [Action::Resume, Action::Approve].into_iter().find(|it| rollout.allows(*it));
             if let Some(action) = action {
@@ -185,7 +188,7 @@ proptest! {
         prop_assert!(world.rollout().is_over(), "{:?}", world.rollout());
         (0..nodes).for_each(|number| world.join(number));
         world.obey();
-        prop_assert_eq!(world.serving(), vec![world.state.completed_version(&fleet()); nodes]);
+        prop_assert_eq!(world.serving(), vec![world.state.serving_version(&fleet()); nodes]);
         world.fail_over();
     }
 }

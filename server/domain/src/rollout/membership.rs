@@ -1,0 +1,170 @@
+//! Keeps a version's rollout in step with a fleet whose nodes come and go.
+//!
+//! Batches keep their planned size. A member that leaves before its batch has passed stays behind as a vacancy, which a node from a
+//! later batch fills. Nodes that join enter the last batch. So every planned window is run, even if every node is replaced.
+
+use std::collections::BTreeSet;
+
+use super::batches::{ZONE, in_line};
+use super::{Batch, Change, Member, Phase, Rollout};
+use crate::{ClusterState, NodeId, NodeState};
+
+/// The feature level from which a rollout takes in new nodes, replaces members, and never completes on none.
+pub const MEMBERSHIP_LEVEL: u32 = 12;
+
+impl Member {
+    /// It left before its batch passed, and has an order for the serving version.
+    fn is_vacancy(&self) -> bool {
+        self.left_out && self.ordered.is_none()
+    }
+}
+
+/// The position of a member.
+#[derive(Clone, Copy)]
+struct Slot {
+    batch: usize,
+    index: usize,
+}
+
+impl Rollout {
+    /// A node that joins needs no restart, and gets the fleet's engine in any case.
+    pub fn follows_fleet(&self, state: &ClusterState) -> bool {
+        self.change == Change::Version && state.meta().feature_level >= MEMBERSHIP_LEVEL
+    }
+
+    /// Whether the member came after the rollout's preparation, and needs its own before it switches.
+    pub fn needs_late_preparation(&self, state: &ClusterState, member: &Member) -> bool {
+        let came_later =
+            (state.node(member.id)).is_some_and(|it| it.state_since_ms > self.started_ms);
+        self.follows_fleet(state) && member.ordered.is_none() && came_later
+    }
+
+    /// The fleet's active nodes that do not take part yet.
+    pub(super) fn newcomers(&self, state: &ClusterState) -> Vec<NodeId> {
+        let members = self.batches.iter().flat_map(|it| &it.members);
+        let known: BTreeSet<_> = members
+            .filter(|it| !it.is_vacancy())
+            .map(|it| it.id)
+            .collect();
+        let active = state
+            .nodes_of(&self.fleet)
+            .filter(|it| it.state == NodeState::Active);
+        active
+            .map(|it| it.id)
+            .filter(|id| !known.contains(id))
+            .collect()
+    }
+
+    /// A drained member of the first batch gets no requests to be judged by. It is named only if another node can take its place.
+    pub(super) fn drained_canary(&self, state: &ClusterState) -> Option<NodeId> {
+        let first = self.batches.first().filter(|it| !it.passed)?;
+        let drained = first.members().find(|it| state.draining(it.id).is_some())?;
+        let needed = if first.members().count() == 1 { 1 } else { 2 };
+        let spares = self
+            .later_members(0)
+            .filter(|(_, it)| can_take_traffic(state, it));
+        (spares.count() >= needed).then_some(drained.id)
+    }
+
+    /// Adds the nodes to the last batch, or to a new one if the last is already being judged.
+    pub(crate) fn admit(&mut self, state: &ClusterState, nodes: &[NodeId]) {
+        let records = nodes.iter().filter_map(|id| state.node(*id)).collect();
+        for member in in_line(state, records) {
+            let first_open = self.first_open_batch();
+            for passed in self.batches.iter_mut().take(first_open) {
+                passed.members.retain(|it| it.id != member.id);
+            }
+            if first_open >= self.batches.len() {
+                self.batches.push(Batch::default());
+            }
+            let own = self.slot_of(|it| it.id == member.id, first_open);
+            let last = self.batches.len() - 1;
+            match own.or_else(|| self.slot_of(Member::is_vacancy, last)) {
+                Some(slot) => self.batches[slot.batch].members[slot.index] = member,
+                None => self.batches[last].members.push(member),
+            }
+        }
+    }
+
+    /// The first batch that can take a member without cutting a window short.
+    pub(crate) fn first_open_batch(&self) -> usize {
+        let is_judged = matches!(self.phase, Phase::Verifying | Phase::AwaitingApproval);
+        // Without a later batch, the first one would grow beyond the canary.
+        let is_full_canary = self.at == 0
+            && self.batches.len() == 1
+            && self.batches.iter().any(|it| it.members().next().is_some());
+        self.at + usize::from(is_judged || is_full_canary)
+    }
+
+    /// Moves nodes from later batches into the vacancies of the batches from `first` on.
+    pub(crate) fn fill_vacancies(&mut self, state: &ClusterState, first: usize) {
+        for batch in first..self.batches.len().saturating_sub(1) {
+            while let Some(spare) = self.spare_for(state, batch) {
+                let vacancy = self.batches[batch]
+                    .members
+                    .iter()
+                    .position(Member::is_vacancy);
+                let member = self.batches[spare.batch].members.remove(spare.index);
+                self.batches[batch].members.push(member);
+                if let Some(index) = vacancy {
+                    let vacancy = self.batches[batch].members.remove(index);
+                    self.batches[spare.batch].members.push(vacancy);
+                }
+            }
+        }
+    }
+
+    /// The best node for a vacancy of this batch. The last old node stays for the comparison, unless the batch would be empty.
+    fn spare_for(&self, state: &ClusterState, batch: usize) -> Option<Slot> {
+        let is_empty = self.batches[batch].members().next().is_none();
+        let vacancy = self.batches[batch]
+            .members
+            .iter()
+            .find(|it| it.is_vacancy());
+        let zone = vacancy.and_then(|it| state.label(it.id, ZONE));
+        let spares = self.later_members(batch);
+        let spares: Vec<_> = spares
+            .filter(|(_, it)| is_empty || can_take_traffic(state, it))
+            .collect();
+        if !is_empty && (vacancy.is_none() || spares.len() < 2) {
+            return None;
+        }
+        let best = spares.into_iter().max_by_key(|(slot, it)| {
+            let is_same_zone = state.label(it.id, ZONE) == zone;
+            let first_in_line = std::cmp::Reverse(slot.index);
+            (
+                can_take_traffic(state, it),
+                is_same_zone,
+                it.had_traffic,
+                slot.batch,
+                first_in_line,
+            )
+        });
+        best.map(|(slot, _)| slot)
+    }
+
+    /// The members behind this batch that have no order to switch.
+    fn later_members(&self, batch: usize) -> impl Iterator<Item = (Slot, &Member)> {
+        self.slots(batch + 1)
+            .filter(|(_, it)| !it.left_out && it.ordered.is_none())
+    }
+
+    fn slot_of(&self, is_wanted: impl Fn(&Member) -> bool, first: usize) -> Option<Slot> {
+        self.slots(first)
+            .find(|(_, it)| is_wanted(it))
+            .map(|(slot, _)| slot)
+    }
+
+    fn slots(&self, first: usize) -> impl Iterator<Item = (Slot, &Member)> {
+        let batches = self.batches.iter().enumerate().skip(first);
+        batches.flat_map(|(batch, it)| {
+            let members = it.members.iter().enumerate();
+            members.map(move |(index, member)| (Slot { batch, index }, member))
+        })
+    }
+}
+
+fn can_take_traffic(state: &ClusterState, member: &Member) -> bool {
+    let is_active = (state.node(member.id)).is_some_and(|it| it.state == NodeState::Active);
+    is_active && state.draining(member.id).is_none()
+}

@@ -1,0 +1,218 @@
+//! Rollouts in a fleet whose nodes come and go.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{LifeCycleSettings, Observation, plan_life_cycle};
+
+fn with_approval() -> Policy {
+    Policy {
+        approval: Some(true),
+        ..canary_of_one()
+    }
+}
+
+impl World {
+    /// Pods that serve v1, with a rollout of v2 in its first window.
+    fn of_pods(pods: usize, policy: Policy) -> Self {
+        let mut world = Self::new(0, Some(policy));
+        (0..pods).for_each(|number| world.join(FIRST_POD + number));
+        world.run_well(20);
+        world.publish(2, How::default()).expect("published");
+        world.run_well(20);
+        world
+    }
+
+    fn switched(&self) -> usize {
+        self.serving().iter().filter(|it| **it == 2).count()
+    }
+
+    fn canary(&self) -> usize {
+        let rollout = self.rollout();
+        let canary = rollout.members().next().expect("a canary");
+        (0..).find(|it| id(*it) == canary.id).expect("a number")
+    }
+}
+
+#[test]
+fn a_rolling_restart_skips_neither_window_nor_approval() {
+    for surges in [true, false] {
+        let mut world = World::of_pods(3, with_approval());
+        for number in FIRST_POD..FIRST_POD + 3 {
+            if surges {
+                world.join(number + 10);
+                world.run_well(10);
+                world.stop(number);
+            } else {
+                world.stop(number);
+                world.run_well(10);
+                world.join(number + 10);
+            }
+            world.settle();
+            assert_eq!(
+                (world.rollout().phase, world.switched()),
+                (Phase::Verifying, 1)
+            );
+        }
+        world.run_well(600);
+        assert_eq!(world.rollout().phase, Phase::AwaitingApproval);
+        world.stop(world.canary());
+        world.run_well(30);
+        assert_eq!(
+            (world.rollout().phase, world.switched()),
+            (Phase::Verifying, 1)
+        );
+        world.run_well(40);
+        world.steer(Action::Approve).expect("approved");
+        world.settle();
+        assert_eq!(
+            (world.rollout().phase, world.serving()),
+            (Phase::Complete, vec![2, 2])
+        );
+        world.fail_over();
+    }
+}
+
+#[test]
+fn a_rollout_waits_while_the_fleet_has_no_node_and_plans_for_those_that_come() {
+    for pods in [0, 3] {
+        let mut world = World::of_pods(pods, with_approval());
+        (0..pods).for_each(|number| world.stop(FIRST_POD + number));
+        world.run_well(1_800);
+        assert!(world.rollout().is_under_way());
+        (10..13).for_each(|number| world.join(FIRST_POD + number));
+        world.run_well(120);
+        assert_eq!(
+            (world.rollout().phase, world.switched()),
+            (Phase::AwaitingApproval, 1)
+        );
+    }
+}
+
+#[test]
+fn a_killed_canary_fails_the_version_and_a_drained_one_is_replaced() {
+    let twelve = Policy {
+        canary: Some(Canary::Size(Amount::Nodes(12))),
+        ..canary_of_one()
+    };
+    let mut world = World::of_pods(20, twelve);
+    world.set_state(world.canary(), NodeState::Unreachable);
+    world.settle();
+    assert!(matches!(world.rollout().reason, Some(Reason::Lost { .. })));
+
+    let mut world = World::of_pods(3, canary_of_one());
+    let drained = world.canary();
+    world.done(Command::DrainNode {
+        node_id: id(drained),
+        draining: true,
+        by: "maria".into(),
+    });
+    world.settle();
+    assert!(world.canary() != drained && world.switched() == 1);
+    world.run_well(80);
+    assert_eq!(
+        (world.rollout().phase, world.switched()),
+        (Phase::Complete, 3)
+    );
+}
+
+#[test]
+fn a_node_that_joins_prepares_before_it_switches() {
+    let mut world = World::of_pods(2, canary_of_one());
+    let late = FIRST_POD + 10;
+    world.join(late);
+    world
+        .unprepared
+        .insert(id(late), "a secret is missing".into());
+    world.run_well(80);
+    assert!(
+        world.reason().contains("a secret is missing"),
+        "{}",
+        world.reason()
+    );
+    assert_eq!(world.serving(), [1, 1, 1]);
+}
+
+#[test]
+fn a_killed_pod_is_removed_after_the_grace_period() {
+    let mut world = World::new(1, None);
+    world.join(FIRST_POD);
+    for number in [0, FIRST_POD] {
+        world.set_state(number, NodeState::Unreachable);
+    }
+    let silent = Observation {
+        silent_ms: 60_000,
+        ..Observation::default()
+    };
+    let observed = [(id(0), silent), (id(FIRST_POD), silent)].into();
+    world.now += 60_000;
+    for step in plan_life_cycle(
+        &world.state,
+        &observed,
+        world.now,
+        &LifeCycleSettings::default(),
+    ) {
+        world.done(step);
+    }
+    let states: Vec<_> = world.state.nodes().map(|it| it.state).collect();
+    assert_eq!(states, [NodeState::Down, NodeState::Removed]);
+}
+
+#[test]
+fn five_thousand_replacements_leave_the_nodes_and_the_audit_trail_flat() {
+    let mut world = World::of_pods(3, with_approval());
+    let audited = world.state.audit.len();
+    let mut sizes = Vec::new();
+    for number in FIRST_POD..FIRST_POD + 5_000 {
+        world.join(number + 3);
+        world.stop(number);
+        assert_eq!(world.state.seats_used(world.now), 3);
+        world.now += 1_000;
+        world.settle();
+        if number % 60 == 0 {
+            world.done(Command::Tick);
+            let rollout = world.rollout();
+            let slots: usize = rollout.batches.iter().map(|it| it.members.len()).sum();
+            let orders = world.state.orders[&fleet()].nodes.len();
+            sizes.push(
+                slots
+                    + orders
+                    + world.state.nodes().count()
+                    + world.state.labels.len()
+                    + world.state.node_profiles.len(),
+            );
+        }
+    }
+    assert!(sizes.iter().all(|it| *it <= sizes[3] + 3), "{sizes:?}");
+    assert_eq!(world.state.audit.len(), audited);
+    world.fail_over();
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn without_approval_no_more_than_the_canary_ever_switches(changes in prop::collection::vec((0..4_u8, 0..8_usize), 0..40)) {
+        let policy = Policy {
+            batches: Some(Batches::Each(Amount::Nodes(2))),
+            ..with_approval()
+        };
+        let mut world = World::of_pods(5, policy);
+        for (change, number) in changes {
+            let number = FIRST_POD + number;
+            let is_active = world.active().iter().any(|it| it.id == id(number));
+            match change {
+                0 if !is_active => world.join(number),
+                1 if is_active => world.stop(number),
+                2 if is_active => drop(world.done(Command::DrainNode { node_id: id(number), draining: true, by: "maria".into() })),
+                _ => world.run_well(40),
+            }
+            world.settle();
+            let rollout = world.rollout();
+            prop_assert!(rollout.is_under_way() && rollout.at == 0, "{rollout:?}");
+            prop_assert_eq!(world.switched(), world.active().len().min(1));
+            let members: BTreeSet<_> = rollout.members().map(|it| it.id).collect();
+            prop_assert_eq!((members.len(), rollout.members().count()), (world.active().len(), world.active().len()));
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The serving version, and the versions to go back to.
+
+use super::*;
+use crate::{HealthLimits, VersionStatus, examine};
+
+fn staged() -> How {
+    How {
+        policy: canary_of_one(),
+        ..How::default()
+    }
+}
+
+fn back_to(number: u64) -> How {
+    How {
+        back_to: Some(number),
+        ..How::default()
+    }
+}
+
+impl World {
+    fn refuse_all(&mut self) {
+        for node in self.active() {
+            self.answer(&node, Some("a script is missing"));
+        }
+    }
+
+    fn advised(&self) -> Option<u64> {
+        let health = examine(&self.state, &HealthLimits::default(), &|_| None, self.now);
+        health.back.get(&fleet()).copied()
+    }
+
+    fn may_keep(&self, number: u64) -> bool {
+        let digest = self
+            .state
+            .version(&fleet(), number)
+            .expect("a version")
+            .digest;
+        self.state.may_keep_version(&fleet(), number, &digest)
+    }
+}
+
+#[test]
+fn a_rollback_is_never_advised_to_a_version_that_was_aborted_or_rolled_back() {
+    let mut world = World::new(2, None);
+    world.publish(2, staged()).expect("published");
+    world.run_well(20);
+    world.steer(Action::Abort).expect("aborted");
+    world.settle();
+    world.publish(3, How::default()).expect("published");
+    world.run_well(130);
+    assert_eq!(world.advised(), Some(1));
+    assert_eq!(world.state.replaced_version(&fleet(), 3), 1);
+
+    world.publish(4, How::default()).expect("published");
+    world.run_well(130);
+    assert_eq!(world.advised(), Some(3));
+    world.publish(3, back_to(3)).expect("rolled back");
+    world.run_well(130);
+    world.fail_over();
+    assert_eq!(world.advised(), Some(1));
+}
+
+#[test]
+fn a_version_that_passed_its_rollout_is_advised_however_briefly_it_served() {
+    let mut world = World::new(2, None);
+    world.run_well(600);
+    world.publish(2, How::default()).expect("published");
+    world.run_well(600);
+    let mut brief = staged();
+    brief.policy.verify_s = Some(20);
+    world.publish(3, brief).expect("published");
+    while world.rollout().phase != Phase::Complete {
+        world.run_well(10);
+    }
+    world.publish(4, How::default()).expect("published");
+    world.run_well(130);
+    assert_eq!(world.advised(), Some(3));
+}
+
+#[test]
+fn new_nodes_and_failed_canaries_get_the_last_version_that_nodes_accepted() {
+    let mut world = World::new(2, None);
+    world.publish(2, How::default()).expect("published");
+    world.refuse_all();
+    assert_eq!(world.state.serving_version(&fleet()), 1);
+    world.join(FIRST_POD);
+    let orders = world
+        .active()
+        .into_iter()
+        .map(|it| world.state.order(&it).version);
+    assert_eq!(orders.collect::<Vec<_>>(), [2, 2, 1]);
+
+    world.publish(3, staged()).expect("published");
+    assert_eq!(world.rollout().from, 1);
+    world.fail_over();
+}
+
+#[test]
+fn a_refused_version_serves_after_all_once_a_node_applies_it() {
+    let mut world = World::new(2, None);
+    world.publish(2, How::default()).expect("published");
+    world.join(FIRST_POD);
+    let [first, second, pod] = <[NodeRecord; 3]>::try_from(world.active()).expect("three nodes");
+    world.answer(&pod, Some("a secret is missing"));
+    world.answer(&pod, None);
+    let pod = world.state.node(pod.id).expect("a node").clone();
+    assert!(pod.refusal_of(2).is_some() && pod.serves(1, (0, 0)));
+
+    world.publish(3, staged()).expect("published");
+    world.answer(&first, None);
+    assert_eq!(
+        world.state.version_status(&fleet(), 2),
+        VersionStatus::Served
+    );
+    assert_eq!(world.rollout().from, 2);
+    for node in [second, pod] {
+        assert_eq!(world.state.order(&node).version, 2);
+    }
+    world.fail_over();
+}
+
+#[test]
+fn below_the_level_a_refused_version_stays_the_order_until_the_level_is_raised() {
+    let mut world = World::new(2, None);
+    world.state.meta.feature_level = 11;
+    world.publish(2, How::default()).expect("published");
+    world.refuse_all();
+    assert_eq!(world.state.serving_version(&fleet()), 2);
+    assert_eq!(world.state.version_histories.len(), 1);
+    let (level, by) = (FEATURE_LEVEL, "admin".into());
+    world.done(Command::RaiseFeatureLevel { level, by });
+    assert_eq!(world.state.serving_version(&fleet()), 1);
+    world.fail_over();
+}
+
+#[test]
+fn the_way_back_is_unconfirmed_until_the_canary_has_applied_it() {
+    let mut world = World::new(2, None);
+    world.publish(2, staged()).expect("published");
+    world.run_well(20);
+    world.steer(Action::Abort).expect("aborted");
+    let canary = world.active().remove(0);
+    world.answer(&canary, Some("its disk is full"));
+    let returned = world.planned().expect("a step");
+    world.done(returned);
+    assert_eq!(world.rollout().phase, Phase::RolledBack);
+    assert_eq!(world.state.unconfirmed_returns(&world.rollout()).len(), 1);
+    world.obey();
+    assert!(world.state.unconfirmed_returns(&world.rollout()).is_empty());
+}
+
+#[test]
+fn a_node_without_a_seat_keeps_its_version_until_the_fleet_goes_back() {
+    let mut world = World::new(1, None);
+    for content in [2, 3] {
+        world.publish(content, How::default()).expect("published");
+        world.obey();
+    }
+    assert!((1..=3).all(|number| world.may_keep(number)));
+    assert!(!world.state.may_keep_version(&fleet(), 2, &Digest([9; 32])));
+    world.publish(1, back_to(1)).expect("rolled back");
+    assert!(!world.may_keep(2) && !world.may_keep(3) && world.may_keep(4));
+
+    world.publish(5, staged()).expect("published");
+    assert!(!world.may_keep(5));
+    world.run_well(80);
+    assert!(world.may_keep(4) && world.may_keep(5));
+    world.steer(Action::Abort).expect("it is still watched");
+    assert!(world.may_keep(4) && !world.may_keep(5));
+}

@@ -1,0 +1,120 @@
+//! The steps by which nodes join and leave a rollout.
+
+use std::collections::BTreeSet;
+
+use super::{Transaction, plural};
+use crate::{EventKind, NodeId, Phase, Reason, Rollout, plan_batches};
+
+impl Transaction<'_> {
+    pub(super) fn join_rollout(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
+        if rollout.phase == Phase::Preparing && rollout.members().all(|it| !it.carried) {
+            // Nothing has switched, so the plan can fit the fleet as it is now.
+            let plan = plan_batches(
+                self.state,
+                (&rollout.fleet, rollout.change),
+                &rollout.how,
+                &[],
+            );
+            (rollout.rules, rollout.batches) = (plan.rules, plan.batches);
+            return;
+        }
+        rollout.admit(self.state, nodes);
+        rollout.fill_vacancies(self.state, rollout.first_open_batch());
+    }
+
+    /// For nodes that stopped, fell silent or were drained. Unless their batch has passed, they go back to the serving version,
+    /// and may join again.
+    pub(super) fn release_members(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
+        if rollout.follows_fleet(self.state) {
+            let open = rollout
+                .batches
+                .iter()
+                .skip(rollout.at)
+                .flat_map(|it| &it.members);
+            let open: BTreeSet<_> = open
+                .map(|it| it.id)
+                .filter(|id| nodes.contains(id))
+                .collect();
+            self.order_back(rollout, |it| open.contains(&it.id));
+            let members = rollout.batches.iter_mut().flat_map(|it| &mut it.members);
+            for member in members.filter(|it| open.contains(&it.id)) {
+                (member.ordered, member.applied_ms, member.carried) = (None, None, false);
+            }
+        }
+        self.leave_out(rollout, nodes);
+    }
+
+    /// The nodes neither count nor block any more. Those that were told to switch keep that order.
+    pub(super) fn leave_out(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
+        self.order_back(rollout, |it| it.ordered.is_none() && nodes.contains(&it.id));
+        let current = rollout.batches.get(rollout.at);
+        let leaves_current =
+            current.is_some_and(|it| it.members().any(|it| nodes.contains(&it.id)));
+        let mut names = Vec::new();
+        let members = rollout.batches.iter_mut().flat_map(|it| &mut it.members);
+        for member in members.filter(|it| nodes.contains(&it.id)) {
+            member.left_out = true;
+            member.carried = false;
+            names.push(member.name.clone());
+        }
+        let who = match names.as_slice() {
+            [one] => one.clone(),
+            many => plural(many.len(), "node"),
+        };
+        let text = format!("the rollout of {} goes on without {who}", rollout.subject());
+        self.tell(rollout, EventKind::RolloutAdvanced, text);
+        if rollout.follows_fleet(self.state) {
+            self.replace_members(rollout, leaves_current);
+        } else {
+            self.replace_last_canary(rollout);
+        }
+    }
+
+    /// A new canary is judged for a whole window and approved again. A later batch that is being judged goes on with its other members.
+    fn replace_members(&mut self, rollout: &mut Rollout, leaves_current: bool) {
+        let is_empty = |rollout: &Rollout| {
+            (rollout.batches.get(rollout.at)).is_none_or(|it| it.members().next().is_none())
+        };
+        let first = if leaves_current && (rollout.at == 0 || is_empty(rollout)) {
+            rollout.at
+        } else {
+            rollout.first_open_batch()
+        };
+        rollout.fill_vacancies(self.state, first);
+        let is_judged = matches!(rollout.phase, Phase::Verifying | Phase::AwaitingApproval);
+        let is_empty = is_empty(rollout);
+        if let Some(batch) = rollout.batches.get_mut(rollout.at)
+            && is_judged
+            && (is_empty || batch.members().any(|it| it.ordered.is_none()))
+        {
+            (batch.passed, batch.comparison) = (false, None);
+            self.switch_again(rollout);
+        }
+    }
+
+    /// Without a canary, a whole batch would be the first to try the change.
+    fn replace_last_canary(&mut self, rollout: &mut Rollout) {
+        let [first, later @ ..] = rollout.batches.as_mut_slice() else {
+            return;
+        };
+        if first.passed || first.members().next().is_some() {
+            return;
+        }
+        let stand_in = later.iter_mut().find_map(|batch| {
+            let at = batch.members.iter().position(|it| !it.left_out)?;
+            Some(batch.members.remove(at))
+        });
+        first.members.extend(stand_in);
+        rollout.batches.retain(|it| !it.members.is_empty());
+        if rollout.phase == Phase::Verifying {
+            self.switch_again(rollout);
+        }
+    }
+
+    fn switch_again(&self, rollout: &mut Rollout) {
+        rollout
+            .reason
+            .take_if(|it| matches!(it, Reason::Backend { .. }));
+        self.enter(rollout, Phase::Switching);
+    }
+}

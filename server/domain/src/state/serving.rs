@@ -1,0 +1,278 @@
+//! Each fleet's serving version, and the history of the versions that it served.
+//!
+//! The newest version is only the parent of the next publication: it may be on a canary, rolled back or refused. Everything that
+//! compares, edits, rolls back or advises uses the serving version, which is also the one that a new node gets.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{ClusterState, Transaction};
+use crate::{
+    Change, Digest, EventKind, FleetName, NodeRecord, NodeState, Phase, RecordKey, Rollout,
+    SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
+};
+
+impl ClusterState {
+    /// The version of every node that has no order of its own; 0 before the first.
+    pub fn serving_version(&self, fleet: &FleetName) -> u64 {
+        self.base_order(fleet).version
+    }
+
+    pub fn version_status(&self, fleet: &FleetName, number: u64) -> VersionStatus {
+        match self.stored_history(fleet, number) {
+            Some(history) => history.status,
+            None => self.inferred_status(fleet, number),
+        }
+    }
+
+    /// The version that served when `number` was published, which is the one to compare it with; 0 for none.
+    pub fn replaced_version(&self, fleet: &FleetName, number: u64) -> u64 {
+        let stored = self.stored_history(fleet, number).map(|it| it.replaces);
+        let of_rollout = || Some(self.rollout_of(fleet, number)?.from);
+        let has_served = |earlier: &u64| {
+            let status = self.version_status(fleet, *earlier);
+            status.is_accepted()
+                || (status == VersionStatus::RolledBack
+                    && (self.rollout_of(fleet, *earlier)).is_none_or(|it| !it.has_failed()))
+        };
+        let earlier = || (1..number).rev().find(has_served);
+        stored.or_else(of_rollout).or_else(earlier).unwrap_or(0)
+    }
+
+    /// The versions that a rollback may choose by itself, newest first: other content than the serving one, never rolled back.
+    pub fn rollback_candidates<'s>(
+        &'s self,
+        fleet: &'s FleetName,
+    ) -> impl Iterator<Item = &'s Arc<VersionRecord>> {
+        let serving = self.version(fleet, self.serving_version(fleet));
+        let mut excluded: BTreeSet<Digest> = serving.map(|it| it.digest).into_iter().collect();
+        self.versions(fleet).filter(move |version| {
+            let status = self.version_status(fleet, version.number);
+            if status == VersionStatus::RolledBack {
+                excluded.insert(version.digest);
+            }
+            status.is_accepted() && version.has_document() && !excluded.contains(&version.digest)
+        })
+    }
+
+    /// Whether a node without a seat may stay on this version. It gets no new versions, but it follows every way back.
+    pub fn may_keep_version(&self, fleet: &FleetName, number: u64, digest: &Digest) -> bool {
+        let serving = self.serving_version(fleet);
+        let is_known = (self.version(fleet, number)).is_some_and(|it| it.digest == *digest);
+        let is_followed_by_rollback = || {
+            let later = (fleet.clone(), number + 1)..=(fleet.clone(), serving);
+            let mut later = self.version_histories.range(later).map(|(_, it)| it);
+            later.any(|it| it.is_rollback && it.status != VersionStatus::Staged)
+        };
+        is_known
+            && (number == serving
+                || (number < serving
+                    && self.version_status(fleet, number).is_accepted()
+                    && !is_followed_by_rollback()))
+    }
+
+    /// The running nodes that had a failed rollout's change and have not confirmed the way back.
+    pub fn unconfirmed_returns(&self, rollout: &Rollout) -> Vec<&NodeRecord> {
+        let goes_back = matches!(rollout.phase, Phase::RollingBack | Phase::RolledBack);
+        if !goes_back || !rollout.is_latest || rollout.change == Change::Restart {
+            return Vec::new();
+        }
+        let members = rollout.batches.iter().flat_map(|it| &it.members);
+        let ordered: BTreeSet<_> = members.filter_map(|it| it.ordered.map(|_| it.id)).collect();
+        let has_change = |node: &&NodeRecord| match rollout.change {
+            Change::Gateway(kind) => ordered.contains(&node.id) && node.gateway == kind,
+            // An unreachable node may have switched without saying so.
+            _ => {
+                node.applied
+                    .as_ref()
+                    .is_some_and(|it| it.number == rollout.version)
+                    || (ordered.contains(&node.id) && node.state == NodeState::Unreachable)
+            }
+        };
+        let nodes = self.nodes_of(&rollout.fleet);
+        let running =
+            nodes.filter(|it| matches!(it.state, NodeState::Active | NodeState::Unreachable));
+        running.filter(has_change).collect()
+    }
+
+    /// The last version before `number` that nodes confirmed and that can still be sent to them.
+    pub(super) fn last_served_before(&self, fleet: &FleetName, number: u64) -> Option<u64> {
+        let mut earlier = self
+            .versions(fleet)
+            .filter(|it| it.number < number && it.has_document());
+        let served =
+            earlier.find(|it| self.version_status(fleet, it.number) == VersionStatus::Served);
+        served.map(|it| it.number)
+    }
+
+    /// Whether the node gets version `number` only because it refused the newest, which stays its answer to that one.
+    pub(super) fn is_fallback(&self, node: &NodeRecord, number: u64) -> bool {
+        let newest = self.fleet(&node.fleet).map_or(0, |it| it.newest);
+        self.tracks_serving()
+            && number < newest
+            && node.refusal_of(newest).is_some()
+            && self.version_status(&node.fleet, newest) == VersionStatus::Refused
+    }
+
+    pub(super) fn tracks_serving(&self) -> bool {
+        self.meta.feature_level >= SERVING_LEVEL
+    }
+
+    fn stored_history(&self, fleet: &FleetName, number: u64) -> Option<&VersionHistory> {
+        self.version_histories.get(&(fleet.clone(), number))
+    }
+
+    /// For a version that was published below [`SERVING_LEVEL`]: from its rollout, its nodes and the events that are left.
+    fn inferred_status(&self, fleet: &FleetName, number: u64) -> VersionStatus {
+        if let Some(rollout) = self.rollout_of(fleet, number) {
+            return match rollout.phase {
+                Phase::Complete if rollout.barred => VersionStatus::RolledBack,
+                Phase::Complete => VersionStatus::Served,
+                _ => VersionStatus::Staged,
+            };
+        }
+        let has_event = |kind| {
+            self.events().any(|it| {
+                it.kind == kind && it.version == Some(number) && it.fleet.as_ref() == Some(fleet)
+            })
+        };
+        let serves =
+            |node: &NodeRecord| node.applied.as_ref().is_some_and(|it| it.number == number);
+        if self.nodes_of(fleet).any(serves) || has_event(EventKind::VersionApplied) {
+            VersionStatus::Served
+        } else if self
+            .nodes_of(fleet)
+            .any(|it| it.refusal_of(number).is_some())
+            || has_event(EventKind::VersionRefused)
+        {
+            VersionStatus::Refused
+        } else {
+            VersionStatus::Ordered
+        }
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn store_history(
+        &mut self,
+        fleet: &FleetName,
+        number: u64,
+        history: VersionHistory,
+    ) {
+        if self.state.tracks_serving() && self.state.version(fleet, number).is_some() {
+            self.state
+                .version_histories
+                .insert((fleet.clone(), number), history);
+            self.changed(RecordKey::VersionHistory(fleet.clone(), number));
+        }
+    }
+
+    pub(super) fn forget_history(&mut self, fleet: &FleetName, number: u64) {
+        if self
+            .state
+            .version_histories
+            .remove(&(fleet.clone(), number))
+            .is_some()
+        {
+            self.changed_once(RecordKey::VersionHistory(fleet.clone(), number));
+        }
+    }
+
+    pub(super) fn set_version_status(
+        &mut self,
+        fleet: &FleetName,
+        number: u64,
+        status: VersionStatus,
+    ) {
+        let stored = self.state.stored_history(fleet, number);
+        if !self.state.tracks_serving() || stored.is_some_and(|it| it.status == status) {
+            return;
+        }
+        let history = VersionHistory {
+            status,
+            is_rollback: stored.is_some_and(|it| it.is_rollback),
+            replaces: self.state.replaced_version(fleet, number),
+        };
+        self.store_history(fleet, number, history);
+    }
+
+    /// Call before the node's record changes. The first node that applies a version confirms it, even if others refused it before.
+    pub(super) fn note_applied(&mut self, node: &NodeRecord, number: u64) {
+        let fleet = &node.fleet;
+        if !self.state.tracks_serving() {
+            return;
+        }
+        let status = self.state.version_status(fleet, number);
+        if !matches!(status, VersionStatus::Ordered | VersionStatus::Refused) {
+            return;
+        }
+        self.set_version_status(fleet, number, VersionStatus::Served);
+        let before = self.state.serving_version(fleet);
+        if before < number
+            && self.state.order(node).version == number
+            && self.may_move_serving(fleet)
+        {
+            self.change_orders(fleet, |orders, generation| {
+                orders.base.version = number;
+                orders.base.generation = generation;
+                let own = std::mem::take(&mut orders.nodes).into_iter();
+                orders.nodes = own.filter(|(_, order)| order.version != before).collect();
+            });
+            self.update_way_back(fleet);
+        }
+    }
+
+    pub(super) fn note_refused(&mut self, fleet: &FleetName, number: u64) {
+        let is_unconfirmed =
+            |status| matches!(status, VersionStatus::Ordered | VersionStatus::Refused);
+        if self.state.tracks_serving() && is_unconfirmed(self.state.version_status(fleet, number)) {
+            self.set_version_status(fleet, number, VersionStatus::Refused);
+            self.fall_back_if_refused(fleet);
+        }
+    }
+
+    /// New nodes and failed canaries must not get a version that no node accepts. Nodes that serve something keep their order for
+    /// it, because they may still apply it, or do so after a restart.
+    pub(super) fn fall_back_if_refused(&mut self, fleet: &FleetName) {
+        let refused = self.state.serving_version(fleet);
+        if self.state.version_status(fleet, refused) != VersionStatus::Refused
+            || !self.may_move_serving(fleet)
+        {
+            return;
+        }
+        let Some(previous) = self.state.last_served_before(fleet, refused) else {
+            return;
+        };
+        let nodes = self.state.nodes_of(fleet);
+        let keeping: Vec<_> = nodes
+            .filter(|it| it.applied.is_some())
+            .map(|it| it.id)
+            .collect();
+        self.change_orders(fleet, |orders, generation| {
+            for id in keeping {
+                orders.nodes.entry(id).or_insert(orders.base);
+            }
+            orders.base.version = previous;
+            orders.base.generation = generation;
+        });
+        self.update_way_back(fleet);
+    }
+
+    /// A restart or a change of engine carries the version with which it began.
+    fn may_move_serving(&self, fleet: &FleetName) -> bool {
+        let latest = self.state.latest_rollout(fleet);
+        latest.is_none_or(|it| it.change == Change::Version || (it.is_over() && !it.is_watched()))
+    }
+
+    /// Keeps an unfinished rollout's way back on the serving version.
+    fn update_way_back(&mut self, fleet: &FleetName) {
+        let latest = self.state.latest_rollout(fleet);
+        if let Some(rollout) = latest.filter(|it| it.is_under_way() || it.phase == Phase::Halted) {
+            let from = self.state.serving_version(fleet);
+            self.keep_rollout(Rollout {
+                from,
+                ..Rollout::clone(rollout)
+            });
+        }
+    }
+}
