@@ -64,7 +64,14 @@ pub fn mend(dir: &Path, ours: &[&str]) -> io::Result<()> {
     }
     match shared {
         true => result,
-        false => result.and(close_one(dir)),
+        false => result.and(close_one(dir).or_else(|error| {
+            // The root of a mounted volume belongs to another account, which lets this one in by its group.
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })),
     }
 }
 

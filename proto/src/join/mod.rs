@@ -1,12 +1,16 @@
-//! The way into a group for a machine that has nothing but a join token: the token's text, the pinned authority, and
+//! The way into a group for a machine that has nothing but a join token or a join secret: their texts, the pinned authority, and
 //! the connection to a manager's node port.
 
 mod channel;
+mod discover;
 mod pin;
+mod secret;
 mod token;
 
 pub use channel::{ConnectError, Connection, connect};
+pub use discover::{DiscoverError, Discovered, NONCE_BYTES, discover};
 pub use pin::{PinnedAuthority, TlsError, enrolment_tls};
+pub use secret::{JoinSecret, MIN_SECRET_CHARS, ShortSecretError};
 pub use token::{JoinRole, JoinToken, JoinTokenError, TokenText};
 
 /// The DNS name in every manager's certificate. Addresses prove nothing.

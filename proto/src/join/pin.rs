@@ -15,18 +15,22 @@ use crate::tls::{TrustedTime, at};
 /// Accepts a server whose chain holds the authority with this SHA-256 and whose leaf that authority signed.
 #[derive(Debug)]
 pub struct PinnedAuthority {
-    sha256: Digest,
+    /// `None` accepts any server.
+    sha256: Option<Digest>,
     provider: Arc<CryptoProvider>,
 }
 
 impl PinnedAuthority {
     pub fn new(sha256: Digest, provider: Arc<CryptoProvider>) -> Self {
-        Self { sha256, provider }
+        Self {
+            sha256: Some(sha256),
+            provider,
+        }
     }
 
     fn is_pinned(&self, certificate: &CertificateDer<'_>) -> bool {
         let found: [u8; 32] = Sha256::digest(certificate).into();
-        found == self.sha256.0
+        self.sha256 == Some(Digest(found))
     }
 }
 
@@ -39,6 +43,9 @@ impl ServerCertVerifier for PinnedAuthority {
         ocsp: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if self.sha256.is_none() {
+            return Ok(ServerCertVerified::assertion());
+        }
         let pinned = intermediates
             .iter()
             .find(|certificate| self.is_pinned(certificate));
@@ -90,8 +97,20 @@ pub struct TlsError(String);
 
 /// TLS without a certificate, to a manager of the authority that a join token pins.
 pub fn enrolment_tls(ca_sha256: Digest) -> Result<Arc<ClientConfig>, TlsError> {
+    client_config(Some(ca_sha256))
+}
+
+/// TLS to a server that is not authenticated. Only for a request without secrets whose response is signed.
+pub(super) fn unverified_tls() -> Result<Arc<ClientConfig>, TlsError> {
+    client_config(None)
+}
+
+fn client_config(sha256: Option<Digest>) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = PinnedAuthority::new(ca_sha256, provider.clone());
+    let verifier = PinnedAuthority {
+        sha256,
+        provider: provider.clone(),
+    };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| TlsError(error.to_string()))?

@@ -75,6 +75,29 @@ pub struct VersionSummary {
     /// Where its newest staged rollout stands; absent where it went to all nodes at once.
     #[serde(default)]
     pub rollout_phase: Option<crate::RolloutPhase>,
+    /// Whether the fleet ever served it.
+    #[serde(default)]
+    pub status: Option<VersionStatus>,
+    /// The version that the fleet served when this one was published, which is the one to compare it with.
+    #[serde(default)]
+    pub replaces: Option<u64>,
+}
+
+/// What became of a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum VersionStatus {
+    /// Its staged rollout has not completed, or never did.
+    Staged,
+    /// It was sent to all nodes at once, and none has answered.
+    Ordered,
+    /// The fleet serves it, or did until a newer version came.
+    Served,
+    /// It was sent to all nodes at once, some refused it, and none applied it.
+    Refused,
+    /// The fleet served it, and went back.
+    RolledBack,
 }
 
 /// One immutable version with its document as it was published.
@@ -93,6 +116,9 @@ pub struct Version {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct VersionList {
+    /// The fleet's serving version, which may be older than its newest; absent before the first.
+    #[serde(default)]
+    pub serving_version: Option<u64>,
     pub versions: Vec<VersionSummary>,
     /// Pass as `cursor` for the next page; absent on the last.
     pub next_cursor: Option<String>,

@@ -69,6 +69,7 @@ pub enum EventKind {
     PolicyChanged,
     FleetFrozen,
     FleetUnfrozen,
+    EnrollmentRefused,
     /// Written by a newer manager; `message` still says what happened.
     #[serde(other)]
     Other,

@@ -15,13 +15,14 @@ pub struct Fleet {
     /// Which gateway it is meant for, where somebody said so.
     #[serde(default)]
     pub gateway: Option<GatewayKind>,
-    /// The version to go back to: the last that served well and is not what the newest has.
+    /// The version to go back to: the serving one while the newest is another, else the last that served well and was not rolled back.
     #[serde(default)]
     pub roll_back_to: Option<u64>,
     /// Whether the newest version is known to serve well, so that there is no need to go back.
     #[serde(default)]
     pub serves_well: bool,
-    /// The last completed version, which nodes get when they join. It is older than `version` during a staged rollout, and after one failed.
+    /// The serving version, which nodes get when they join. It is older than `version` during a staged rollout, after one failed,
+    /// and while every node refuses the newest.
     #[serde(default)]
     pub completed_version: Option<u64>,
     /// Whether its rollouts are staged.

@@ -52,6 +52,9 @@ pub struct Node {
     /// Features that a version may need, such as `syntax-4` and `templates`.
     #[serde(default)]
     pub capabilities: Vec<String>,
+    /// It is not expected back once it has stopped, like a pod. False below feature level 12.
+    #[serde(default)]
+    pub ephemeral: bool,
     /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set. Empty below feature level 12.
     #[serde(default)]
     pub overrides: BTreeMap<String, String>,

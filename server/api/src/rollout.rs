@@ -19,6 +19,9 @@ pub struct Rollout {
     /// The newest staged rollout of this version; absent where it went to all nodes at once.
     #[serde(default)]
     pub staged: Option<RolloutSummary>,
+    /// Names of the fleet's nodes that wait for a seat and serve another version. They get this one with their seat.
+    #[serde(default)]
+    pub waiting_for_seat: Vec<String>,
 }
 
 /// Where a rollout stands.

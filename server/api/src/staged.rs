@@ -30,6 +30,9 @@ pub struct RolloutSummary {
     pub nodes_switched: u32,
     /// What can be done to it at the moment.
     pub actions: Vec<RolloutAction>,
+    /// After a failure: names of the running nodes that have not confirmed the way back, and may still have the change.
+    #[serde(default)]
+    pub unconfirmed_nodes: Vec<String>,
 }
 
 /// A staged rollout with its batches.

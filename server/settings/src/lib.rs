@@ -20,7 +20,9 @@ pub use input::{exists, is_standard, read};
 pub use list::list;
 pub use nearest::nearest;
 pub use problem::{Found, SettingsError, WrongSettings};
-pub use secret::{Secret, SecretError, hide_output, one_word, read_secret, read_token};
+pub use secret::{
+    Secret, SecretError, hide_output, one_word, read_secret, read_token, secret_words,
+};
 pub use text::{TextError, decode, read_text};
 pub use value::{choice, socket_address, texts, yes_or_no};
 

@@ -4,7 +4,10 @@ use std::{
     collections::BTreeSet,
     fs::{File, Permissions},
     io::{Cursor, ErrorKind, Read},
-    os::{fd::AsFd, unix::fs::PermissionsExt},
+    os::{
+        fd::AsFd,
+        unix::fs::{MetadataExt, PermissionsExt},
+    },
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
@@ -54,7 +57,7 @@ impl SecretError {
 }
 
 /// Reads a secret that not everybody may read. That a group may is how systemd's credentials and Kubernetes' `fsGroup` hand
-/// it over; it is logged once.
+/// it over. For a file of this process's own account, that is logged once.
 ///
 /// # Errors
 /// The file is missing, empty, readable by everybody, or no text.
@@ -85,6 +88,12 @@ fn read_unless(path: &Path, open_to: u32) -> Result<Secret, SecretError> {
         let about = file.metadata().map_err(unreadable)?;
         let mode = about.permissions().mode() & 0o777;
         let mode = if about.is_file() { mode } else { 0o600 };
+        // Another account's file can reach this process only through its group, as with Kubernetes' `fsGroup`.
+        let mode = if about.uid() == rustix::process::geteuid().as_raw() {
+            mode
+        } else {
+            mode & !GROUP
+        };
         (mode, Box::new(file))
     };
     if mode & open_to != 0 {
@@ -148,6 +157,15 @@ fn is_new(path: &Path) -> bool {
     static TOLD: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
     told.insert(path.into())
+}
+
+/// The secrets of a file or variable that may hold several, separated by lines, blanks or commas. Lines that begin with `#` are comments.
+pub fn secret_words(text: &str) -> Vec<Zeroizing<String>> {
+    let lines = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    let words = lines.flat_map(|line| line.split(|it: char| it.is_whitespace() || it == ','));
+    words.map(one_word).filter(|it| !it.is_empty()).collect()
 }
 
 /// A token without what came along when it was copied: line ends, also within it, and blanks.

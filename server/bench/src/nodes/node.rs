@@ -60,6 +60,7 @@ pub async fn enrol(token: &JoinToken, address: &str) -> Result<Identity> {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = CertificateParams::default().serialize_request(&key)?;
     let request = wire::EnrollRequest {
+        join_secret_proof: Default::default(),
         token_id: token.id.as_bytes().to_vec().into(),
         token_secret: token.secret.to_vec().into(),
         csr_pem: request.pem()?,

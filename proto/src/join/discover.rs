@@ -1,0 +1,89 @@
+//! Authenticates a manager by a join secret, and learns which authority to pin.
+
+use std::time::Duration;
+
+use krakend_domain::Digest;
+use tonic::{Code, Status};
+
+use super::pin::unverified_tls;
+use super::{ConnectError, JoinSecret, TlsError, connect};
+use crate::node::{DiscoverRequest, UnknownSecret};
+use crate::{FieldError, digest_from};
+
+pub const NONCE_BYTES: usize = 32;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a manager has signed.
+pub struct Discovered<'s> {
+    /// The secret that the manager knows.
+    pub secret: &'s JoinSecret,
+    pub ca_sha256: Digest,
+    pub https_ca_pem: String,
+}
+
+/// A manager was not authenticated.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoverError {
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Field(#[from] FieldError),
+    #[error("the manager at {0} did not respond in time")]
+    Timeout(String),
+    #[error("the manager at {0} knows no join secrets: upgrade it, or use a join token")]
+    TooOld(String),
+    #[error("the manager at {at} cannot enrol nodes: {reason}")]
+    Unavailable { at: String, reason: String },
+    #[error(
+        "the manager at {0} does not have this join secret: give the managers the same one in `join_secret_file`, or check that `seed` names this group"
+    )]
+    UnknownSecret(String),
+}
+
+/// # Errors
+/// The manager cannot be reached, or has none of the `secrets`.
+pub async fn discover<'s>(
+    address: &str,
+    secrets: &'s [JoinSecret],
+) -> Result<Discovered<'s>, DiscoverError> {
+    let mut client = connect(address, unverified_tls()?).await?.client;
+    let nonce: [u8; NONCE_BYTES] = rand::random();
+    let request = DiscoverRequest {
+        nonce: nonce.to_vec().into(),
+    };
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.discover(request)).await;
+    let response = response.map_err(|_| DiscoverError::Timeout(address.into()))?;
+    let response = response
+        .map_err(|status| failed(address, &status))?
+        .into_inner();
+    let Some(secret) = secrets.iter().find(|it| it.has_signed(&nonce, &response)) else {
+        // Only for the operator's sake: the error is the same whether or not it arrives.
+        let _ = tokio::time::timeout(
+            RESPONSE_TIMEOUT,
+            client.report_unknown_secret(UnknownSecret {}),
+        )
+        .await;
+        return Err(DiscoverError::UnknownSecret(address.into()));
+    };
+    Ok(Discovered {
+        secret,
+        ca_sha256: digest_from("ca_sha256", &response.ca_sha256)?,
+        https_ca_pem: response.https_ca_pem,
+    })
+}
+
+fn failed(address: &str, status: &Status) -> DiscoverError {
+    const MAX_REASON_CHARS: usize = 300;
+    let at = address.to_owned();
+    if status.code() == Code::Unimplemented {
+        return DiscoverError::TooOld(at);
+    }
+    // The text comes from an unauthenticated peer.
+    let reason = status.message().chars().filter(|it| !it.is_control());
+    DiscoverError::Unavailable {
+        at,
+        reason: reason.take(MAX_REASON_CHARS).collect(),
+    }
+}
