@@ -26,6 +26,7 @@ pub mod log;
 mod measure;
 mod nodes;
 mod propose;
+mod provision;
 mod relay;
 pub mod settings;
 #[cfg(test)]

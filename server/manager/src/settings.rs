@@ -14,6 +14,7 @@ use crate::log::LogFormat;
 pub use krakend_settings::{SettingsError, WrongSettings};
 
 mod backups;
+mod fleet_files;
 mod health;
 mod https;
 mod influx;
@@ -22,6 +23,7 @@ mod proxies;
 mod snapshots;
 
 pub use backups::BackupSettings;
+pub use fleet_files::FleetFile;
 pub use https::{Https, HttpsMode};
 pub use influx::InfluxSettings;
 pub use partial::Partial;
@@ -43,17 +45,24 @@ const SOURCES: Sources = Sources {
         "settings",
         "secret",
         "join_token",
+        "admin_token",
+        "license",
+        "join_secret",
+        "fleet_token",
     ],
     secrets: &[
         ("secret", "secret_file"),
         ("join_token", "join_token_file"),
+        ("admin_token", "admin_token_file"),
+        ("join_secret", "join_secret_file"),
+        ("fleet_token", "fleet_token_file"),
         ("influx_token", "influx_token_file"),
     ],
 };
 /// Largest document that can be set.
 const MAX_DOCUMENT_BYTES: usize = 16 << 20;
 const HTTP_PORT: u16 = 9897;
-const NODE_PORT: u16 = 7000;
+pub const NODE_PORT: u16 = 7000;
 const MANAGER_PORT: u16 = 7001;
 
 /// How far the managers are from each other.
@@ -84,6 +93,10 @@ pub struct Settings {
     pub managers: krakend_domain::ManagerSettings,
     pub secret_file: PathBuf,
     pub license_key_file: Option<PathBuf>,
+    pub admin_token_file: Option<PathBuf>,
+    pub license_file: Option<PathBuf>,
+    pub join_secret_files: Vec<FleetFile>,
+    pub fleet_token_files: Vec<FleetFile>,
     pub https: Https,
     pub trusted_proxies: Vec<Network>,
     pub timers: TimersProfile,
@@ -229,6 +242,20 @@ impl Partial {
             max_document_bytes: found.take(document_bytes(self.max_document_bytes)),
             snapshots: found.take(snapshots::resolve(&self)),
             disk_reserve_bytes: self.disk_reserve_bytes,
+            join_secret_files: fleet_files::resolve(
+                "join_secret_file",
+                self.join_secret_file.as_deref(),
+                found,
+            ),
+            fleet_token_files: fleet_files::resolve(
+                "fleet_token_file",
+                self.fleet_token_file.as_deref(),
+                found,
+            ),
+            admin_token_file: self
+                .admin_token_file
+                .filter(|it| !it.as_os_str().is_empty()),
+            license_file: self.license_file.filter(|it| !it.as_os_str().is_empty()),
             license_key_file: self.license_key_file,
             timers: self.timers.unwrap_or_default(),
             metrics_open: self.metrics_open.unwrap_or(false),

@@ -6,6 +6,7 @@ use super::secrets;
 use crate::{
     join,
     licensing::Verifier,
+    provision::Inputs,
     settings::{Https, Settings},
 };
 
@@ -20,6 +21,12 @@ pub fn check_files(settings: &Settings) -> Vec<String> {
     if let Err(error) = Verifier::open(settings.license_key_file.clone()) {
         wrong.push(format!("license_key_file: {error}"));
     }
+    wrong.extend(
+        Inputs::from_process(settings)
+            .errors
+            .iter()
+            .map(ToString::to_string),
+    );
     let mut must_be_there = |key: &str, path: &Path| {
         if let Err(error) = std::fs::metadata(path) {
             wrong.push(format!("{key} {}: {error}", path.display()));

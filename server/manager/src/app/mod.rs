@@ -29,7 +29,8 @@ use crate::{
     licensing::{self, Licensing, Verifier},
     limits::Limits,
     measure::{self, Measure},
-    nodes::{self, NodePort, Sessions},
+    nodes::{self, NodePort, RefusalReporter, Sessions},
+    provision::{self, Provision},
     settings::{Settings, TimersProfile},
     trust::{self, CertifiedRole, role_of},
     watch::{self, Watch},
@@ -105,6 +106,11 @@ fn start(app: &App, ports: Ports) -> JoinSet<anyhow::Result<()>> {
         api.watch.clone(),
         stop(),
     ));
+    tasks.spawn(provision::run(
+        app.nodes.provision.clone(),
+        api.licensing.clone(),
+        stop(),
+    ));
     tasks.spawn(measure::run(api.measure.clone(), stop()));
     tasks
 }
@@ -116,6 +122,7 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
     let (ports, socket) = ports::listen(&settings).await?;
     advertise::settle(&mut settings).await;
     let settings = Arc::new(settings);
+    let provision = Arc::new(Provision::open(settings.clone())?);
     let group = open_group(&settings, trust.managers()).await?;
     check_level(group.look(|state| state.meta().feature_level))?;
     trust.begin(&group).map_err(WrongSettings)?;
@@ -132,6 +139,8 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
         watch: watch.clone(),
         newest_obeyed: NewestObeyed::default(),
         joining: Limits::default(),
+        refusals: RefusalReporter::default(),
+        provision: provision.clone(),
         stop: stop.clone(),
     });
     let control = Arc::new(Control {
@@ -140,6 +149,7 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
         gossip: gossip.clone(),
         trust: trust.clone(),
         sessions: sessions.clone(),
+        admin_token: provision.inputs().admin_token,
         has_admin_token: has_admin_token.clone(),
         stop: stop.clone(),
     });

@@ -3,7 +3,9 @@
 mod alone;
 #[cfg(test)]
 mod documented;
+mod https_ca;
 mod issue;
+mod kubernetes_secret;
 mod manual;
 mod offline;
 mod snapshot;
@@ -108,6 +110,10 @@ pub enum Command {
     /// To be run on that manager's machine, while the manager is stopped. `--dry-run` tells what would be kept and what lost: compare
     /// what it says on every machine that is left.
     Recover(offline::Recover),
+    /// Fetch the authority of `https: auto` from a manager that proves to have a join secret
+    HttpsCa(https_ca::HttpsCa),
+    /// In a pod: create a Kubernetes Secret with random values, or add the keys that it lacks
+    KubernetesSecret(kubernetes_secret::KubernetesSecret),
     /// Print the completion script of a shell, for example `completion bash > /etc/bash_completion.d/krakend-cm`
     Completion {
         /// Shell that the script is for
@@ -165,6 +171,8 @@ async fn run_async(command: Command, options: &Client) -> anyhow::Result<()> {
             snapshot::restore((&file, epoch), &place, output).await
         }
         Command::Recover(recover) => recover.run(output).await,
+        Command::HttpsCa(command) => command.run().await,
+        Command::KubernetesSecret(command) => command.run(output).await,
         Command::Completion { shell } => manual::completion(shell),
         Command::Man { directory } => manual::pages(&directory),
     }

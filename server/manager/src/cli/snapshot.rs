@@ -211,7 +211,8 @@ pub async fn restore(
     output: Output,
 ) -> anyhow::Result<()> {
     let settings = place.settings()?;
-    if place.data_dir.is_none() && place.settings.is_none() {
+    let has_variable = std::env::var_os("KRAKEND_CM_DATA_DIR").is_some_and(|it| !it.is_empty());
+    if place.data_dir.is_none() && place.settings.is_none() && !has_variable {
         bail!("name the data directory with --data-dir, or the manager's settings with --settings");
     }
     let contents = read(file)?;

@@ -23,7 +23,7 @@ pub fn left_out(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Optio
     let known = known.into_iter().find(|member| member.id == leader);
     let name = known.map_or_else(|| leader.to_string(), |member| member.node.name);
     Some(format!(
-        "{name} leads the group according to gossip, but does not contact this manager: if this one was removed, stop it and empty its `data_dir`; otherwise open port 7001 between them"
+        "{name} leads the group according to gossip, but does not contact this manager: port 7001 may be closed, or DNS may still have this manager's old address. Only if `managers` on {name} does not list it, it was removed: then stop it and empty its `data_dir`"
     ))
 }
 

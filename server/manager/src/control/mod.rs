@@ -8,6 +8,7 @@ mod pruning;
 mod reach;
 mod rollouts;
 mod seeds;
+mod statefulset;
 mod troubles;
 
 use std::{
@@ -42,6 +43,7 @@ pub use left_out::{alarm as left_out_alarm, left_out};
 pub use members::changed;
 pub use reach::stay_reachable;
 pub use rollouts::drive_rollouts;
+pub use statefulset::forming_advice;
 pub use troubles::report_troubles;
 
 const STEP: Duration = Duration::from_millis(250);
@@ -56,6 +58,8 @@ pub struct Control {
     pub gossip: Gossip,
     pub trust: Arc<Trust>,
     pub sessions: Arc<Sessions>,
+    /// The SHA-256 of the first admin token, if the operator supplies it.
+    pub admin_token: Option<krakend_domain::Digest>,
     /// Set once the admin token's file is there, or is not to be written any more.
     pub has_admin_token: Arc<AtomicBool>,
     pub stop: CancellationToken,
@@ -68,6 +72,7 @@ pub async fn run(control: Arc<Control>) -> anyhow::Result<()> {
         .form(&control.settings.peers, control.settings.bootstrap_expect);
     tokio::select! {
         formed = forming => formed?,
+        never = statefulset::warn_while_forming(&control.group) => match never {},
         () = control.stop.cancelled() => return Ok(()),
     }
     let registrar = tokio::spawn(register_until_known(control.clone()));
@@ -192,7 +197,8 @@ async fn begin_term(control: &Control, term: u64) -> bool {
     let mut founded = false;
     if control.group.stale().state.meta().group_id.is_none() {
         let group_id = control.group.group_id().unwrap_or_default();
-        let token = first_token(control.trust.ring().in_use(), group_id);
+        let mut token = first_token(control.trust.ring().in_use(), group_id);
+        token.sha256 = control.admin_token.unwrap_or(token.sha256);
         let first = Command::Bootstrap {
             group_id,
             first_token: token,

@@ -7,8 +7,8 @@ use std::{
 };
 
 use krakend_domain::{
-    ClusterState, Command, Evidence, FleetName, Judgement, Millis, NodeId, NodeState, Phase,
-    Rollout, Seen, Step, Topic, VersionRecord, next_step,
+    ClusterState, Command, Evidence, FleetName, Judgement, Member, Millis, NodeId, NodeState,
+    Phase, Rollout, Seen, Step, Topic, VersionRecord, next_step,
 };
 use tokio::task::JoinSet;
 
@@ -185,7 +185,7 @@ impl Term {
 impl Driver {
     /// Collects the answers to the preparation, and asks whoever has given none.
     fn prepare(&mut self, port: &Arc<NodePort>, state: &ClusterState, rollout: &Arc<Rollout>) {
-        if rollout.phase != Phase::Preparing {
+        if !rollout.is_under_way() {
             return;
         }
         while let Some(Ok((id, answer))) = self.answers.try_join_next() {
@@ -204,7 +204,10 @@ impl Driver {
                 .node(id)
                 .is_some_and(|it| it.state == NodeState::Active)
         };
-        for id in rollout.members().map(|it| it.id) {
+        let needs_it = |member: &&Member| {
+            rollout.phase == Phase::Preparing || rollout.needs_late_preparation(state, member)
+        };
+        for id in rollout.members().filter(needs_it).map(|it| it.id) {
             let is_due = !self.prepared.contains_key(&id) && is_active(id);
             if is_due && self.asked.len() < PREPARING_AT_ONCE && self.asked.insert(id) {
                 let (port, rollout) = (port.clone(), rollout.clone());

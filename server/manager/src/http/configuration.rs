@@ -123,6 +123,7 @@ pub async fn list(
     let newest = view.state.newest_version(&fleet);
     let newest = newest.map(|version| version.digest);
     let body = api::VersionList {
+        serving_version: Some(view.state.serving_version(&fleet)).filter(|it| *it > 0),
         versions,
         next_cursor,
     };

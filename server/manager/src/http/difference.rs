@@ -39,7 +39,7 @@ use crate::diff;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct DiffQuery {
-    /// Version; 0 is the empty document; the one before `to` by default
+    /// Version; 0 is the empty document; by default the one that served when `to` was published
     from: Option<u64>,
     /// Version; the newest by default
     to: Option<u64>,
@@ -81,7 +81,9 @@ pub async fn between(
     let view = view(&api, &read, &[Topic::Versions]).await?;
     let newest = newest(&view.state, &fleet)?;
     let to = query.to.unwrap_or(newest);
-    let from = query.from.unwrap_or(to.saturating_sub(1));
+    let from = query
+        .from
+        .unwrap_or_else(|| view.state.replaced_version(&fleet, to.min(newest)));
     let old = document_of(&view.state, &fleet, from)?;
     let new = document_of(&view.state, &fleet, to)?;
     let hidden = caller.role == Role::Viewer || query.secrets == Secrets::Hidden;
@@ -99,7 +101,7 @@ pub async fn between(
     operation_id = "diff_document",
     params(
         common::Fleet,
-        ("from" = Option<u64>, Query, description = "Version; the newest by default"),
+        ("from" = Option<u64>, Query, description = "Version; the serving one by default"),
         ("secrets" = inline(Option<Secrets>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
         common::Timeout,
     ),
@@ -127,10 +129,10 @@ pub async fn against(
     let new: Value = serde_json::from_slice(&body)
         .map_err(|error| Failure::bad_request("malformed", error.to_string()))?;
     let view = linearizable(&api, deadline(&headers)?).await?;
-    let from = match query.from {
-        Some(from) => from,
-        None => newest(&view.state, &fleet)?,
-    };
+    existing(&view.state, &fleet)?;
+    let from = query
+        .from
+        .unwrap_or_else(|| view.state.serving_version(&fleet));
     let old = document_of(&view.state, &fleet, from)?;
     let name = format!("v{from}");
     let names = (name.as_str(), "the document");

@@ -65,8 +65,8 @@ fn page(
     let (page, next_cursor) = query.page(state.fleets(), |fleet| fleet.name.to_string());
     let fleets = page.into_iter().map(|fleet| api::Fleet {
         // `back` may be a second old.
-        roll_back_to: match state.completed_version(&fleet.name) {
-            completed if completed != fleet.newest => Some(completed),
+        roll_back_to: match state.serving_version(&fleet.name) {
+            serving if serving != fleet.newest => Some(serving),
             _ => back.get(&fleet.name).copied(),
         },
         serves_well: well.contains(&fleet.name),
@@ -92,7 +92,7 @@ fn shown(state: &ClusterState, fleet: &Fleet) -> api::Fleet {
         gateway: state.declared_gateway(&fleet.name).map(present::gateway),
         roll_back_to: None,
         serves_well: false,
-        completed_version: Some(state.completed_version(&fleet.name)).filter(|it| *it > 0),
+        completed_version: Some(state.serving_version(&fleet.name)).filter(|it| *it > 0),
         has_policy: state.policy(&fleet.name).is_some(),
         freeze: state.freeze(&fleet.name).map(staged::shown::freeze),
         rollout: (state.latest_rollout(&fleet.name)).map(|it| staged::shown::summary(state, it)),

@@ -44,7 +44,7 @@ pub async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// This manager can answer reads and writes
+/// This manager votes, and can answer reads and writes
 #[utoipa::path(
     get,
     path = "/readyz",
@@ -67,7 +67,12 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
     }
     if view.state.meta().group_id.is_none() {
         return not(&match api.group.waits_for() {
-            Some(reason) => format!("waiting to become a member of the group: {reason}"),
+            Some(reason) => {
+                let advice = control::forming_advice()
+                    .map(|it| format!("; {it}"))
+                    .unwrap_or_default();
+                format!("waiting to become a member of the group: {reason}{advice}")
+            }
             None => "the group has not formed yet".into(),
         });
     }
@@ -85,6 +90,17 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
             "the leader was last heard {} ms ago",
             view.staleness_ms
         ));
+    }
+    // A rolling update must not stop the next manager while this one would not count towards the quorum.
+    let me = api.group.identity().manager_id;
+    if !api
+        .group
+        .status()
+        .members
+        .iter()
+        .any(|it| it.id == me && it.voter)
+    {
+        return not("this manager does not vote yet");
     }
     (StatusCode::OK, "ok\n".into())
 }

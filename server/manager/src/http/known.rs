@@ -11,11 +11,12 @@ use krakend_domain::ManagerId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{Api, secret};
-use crate::relay;
+use crate::{nodes::SeatWaiter, relay};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// What the leader is asked; without it for [`Known`].
 const SECRETS: &[u8] = b"secrets";
+const SEAT_WAITERS: &[u8] = b"seat-waiters";
 
 /// As managers tell it each other, in JSON: one of another version leaves out what it does not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +54,12 @@ pub async fn secrets(api: &Api) -> Option<api::SecretStatus> {
     ask(api, SECRETS).await
 }
 
+/// The nodes that the leader has refused a seat.
+pub async fn seat_waiters(api: &Api) -> Vec<SeatWaiter> {
+    let of_leader = ask(api, SEAT_WAITERS).await;
+    of_leader.unwrap_or_else(|| api.nodes.sessions.seat_waiters())
+}
+
 async fn ask<T: DeserializeOwned>(api: &Api, question: &[u8]) -> Option<T> {
     if api.group.leadership().borrow().is_me {
         return None;
@@ -70,6 +77,7 @@ pub async fn answer(api: &Api, question: &[u8]) -> Vec<u8> {
             let Ok(view) = view else { return Vec::new() };
             serde_json::to_vec(&secret::status(api, &view.state))
         }
+        SEAT_WAITERS => serde_json::to_vec(&api.nodes.sessions.seat_waiters()),
         _ => serde_json::to_vec(&here(api)),
     };
     answer.unwrap_or_default()

@@ -3,7 +3,7 @@
 use krakend_api as api;
 use krakend_domain::{
     Claims, ClusterState, Event, EventKind, FileDrift, GatewayKind, LicenseState, LicenseStatus,
-    NodeRecord, NodeState, RecentSample, Role, Sketch, VersionRecord,
+    NodeRecord, NodeState, RecentSample, Role, Sketch, VersionRecord, VersionStatus,
 };
 
 use super::{Api, access::Caller};
@@ -51,6 +51,7 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
         joined_at: rfc3339(node.joined_ms),
         labels: state.labels(node.id).cloned().unwrap_or_default(),
         capabilities: state.capabilities(node),
+        ephemeral: state.is_ephemeral(node.id),
         overrides: state
             .node_profile(node.id)
             .map(|it| it.overrides.clone())
@@ -178,6 +179,14 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
         size_bytes: version.size_bytes,
         pruned: !version.has_document(),
         rollout_phase: rollout.map(|it| super::staged::shown::phase(it)),
+        status: Some(match state.version_status(&version.fleet, version.number) {
+            VersionStatus::Staged => api::VersionStatus::Staged,
+            VersionStatus::Ordered => api::VersionStatus::Ordered,
+            VersionStatus::Served => api::VersionStatus::Served,
+            VersionStatus::Refused => api::VersionStatus::Refused,
+            VersionStatus::RolledBack => api::VersionStatus::RolledBack,
+        }),
+        replaces: Some(state.replaced_version(&version.fleet, version.number)).filter(|it| *it > 0),
     }
 }
 
@@ -307,5 +316,6 @@ fn event_kind(kind: EventKind) -> api::EventKind {
         EventKind::PolicyChanged => api::EventKind::PolicyChanged,
         EventKind::FleetFrozen => api::EventKind::FleetFrozen,
         EventKind::FleetUnfrozen => api::EventKind::FleetUnfrozen,
+        EventKind::EnrollmentRefused => api::EventKind::EnrollmentRefused,
     }
 }

@@ -14,8 +14,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AppliedVersion, ClusterState, Millis, NodeRecord, NodeState, Phase, Reason, Topic,
-    VersionRecord,
+    AppliedVersion, ClusterState, FleetName, Millis, NodeRecord, NodeState, Phase, Reason, Topic,
+    VersionRecord, VersionStatus,
 };
 use krakend_raft::StateView;
 use serde::Deserialize;
@@ -90,7 +90,7 @@ pub async fn show(
     // The newest at the beginning is what is waited for, also when another is published meanwhile.
     let number = shown.version;
     let Some(until) = until.filter(|_| shown.state == api::RolloutState::InProgress) else {
-        return Ok(answer(&seen, shown));
+        return Ok(answer(&seen, with_seat_waiters(&api, shown).await));
     };
     let _place = api.shared.waiting.enter().ok_or_else(|| {
         Failure::new(
@@ -129,7 +129,17 @@ pub async fn show(
     if let Some(version) = version {
         shown = rollout(&end.state, version);
     }
-    Ok(answer(&end, shown))
+    Ok(answer(&end, with_seat_waiters(&api, shown).await))
+}
+
+async fn with_seat_waiters(api: &Api, mut rollout: api::Rollout) -> api::Rollout {
+    let waiters = super::known::seat_waiters(api).await.into_iter();
+    let lacks_it = |(fleet, version): &(FleetName, u64)| {
+        fleet.as_str() == rollout.fleet && *version < rollout.version
+    };
+    let without = waiters.filter(|it| it.serves.as_ref().is_some_and(lacks_it));
+    rollout.waiting_for_seat = without.map(|it| it.name).collect();
+    rollout
 }
 
 const TOGETHER: Duration = Duration::from_millis(20);
@@ -157,9 +167,14 @@ fn standings<'a>(
         .collect();
     tried.extend(reason.and_then(Reason::node).map(|it| it.id));
     let nodes = state.nodes_of(&version.fleet);
-    let nodes =
-        nodes.filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
+    // A silent ephemeral node is not expected back.
+    let is_awaited = |node: &&NodeRecord| {
+        node.state == NodeState::Active
+            || (node.state == NodeState::Unreachable && !state.is_ephemeral(node.id))
+    };
+    let nodes = nodes.filter(is_awaited);
     let nodes: Vec<_> = nodes.collect();
+    let is_refused = state.version_status(&version.fleet, version.number) == VersionStatus::Refused;
     let nobody_tried = !nodes.iter().any(|node| tried.contains(&node.id));
     nodes.into_iter().map(move |node| {
         // A canary that went back has a newer generation, and an older number.
@@ -174,6 +189,10 @@ fn standings<'a>(
             (None, Some(applied)) => Standing::Applied(applied.at_ms),
             (None, None) => match node.refusal_of(version.number) {
                 Some(refusal) => Standing::Refused(refusal.text.as_str().into()),
+                // It joined after the fleet had fallen back, and was never sent the version.
+                None if is_refused && state.order(node).version != version.number => {
+                    Standing::Refused("the nodes that tried it refused it".into())
+                }
                 None => Standing::Pending,
             },
         };
@@ -230,6 +249,7 @@ fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
         progress,
         nodes,
         staged: staged.map(|it| shown::summary(state, it)),
+        waiting_for_seat: Vec::new(),
     }
 }
 

@@ -1,10 +1,12 @@
+//! Enrolment of nodes and managers.
+
 use std::{
     net::IpAddr,
     time::{Duration, Instant},
 };
 
 use krakend_domain::{
-    Applied, ClusterState, Command, Digest, NodeId, NodeState, Rejected, TokenId,
+    Applied, ClusterState, Command, Digest, FleetName, NodeId, NodeState, Rejected, TokenId,
 };
 use krakend_proto::{node as wire, uuid_from};
 use krakend_raft::ProposeError;
@@ -15,7 +17,7 @@ use uuid::Uuid;
 use super::{
     FIND_WITHIN, NodePort,
     certified::{issue, lease_keys},
-    find,
+    find, join_secret,
 };
 use crate::{
     clock,
@@ -27,35 +29,34 @@ const LET_IN_WITHIN: Duration = Duration::from_secs(8);
 /// Of what a newcomer sends to be known again.
 const NONCE_BYTES: usize = 32;
 
-/// Exchanges a join token for an identity. The use of the token is committed before anything is signed, and counts once for a node
-/// that asks again because the answer was lost.
+/// Exchanges a join token, or the proof of a join secret, for an identity. The use of a token is committed before anything is
+/// signed, and counts once for a node that asks again because the answer was lost.
 pub async fn enroll(
     port: &NodePort,
     peer: Option<IpAddr>,
     request: wire::EnrollRequest,
 ) -> Result<wire::EnrollResponse, Status> {
-    let invalid = |error: krakend_proto::FieldError| Status::invalid_argument(error.to_string());
-    let token_id = uuid_from("token_id", &request.token_id).map_err(invalid)?;
     if request.token_secret.len() > 64 || request.csr_pem.len() > 16 * 1024 {
         return Err(Status::invalid_argument(
             "the enrolment request is too large",
         ));
     }
-    let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
-    known(port, peer, (token_id, secret_sha256)).await?;
-    let node_id = choose_id(port, &request.wanted_node_id).await?;
-    let bad_request =
-        |error: rcgen::Error| Status::invalid_argument(format!("the certificate request: {error}"));
-    // A bad request costs no use of the token.
-    Authority::check_request(&request.csr_pem).map_err(bad_request)?;
-    let command = Command::EnrollNode {
-        token_id,
-        secret_sha256,
-        node_id,
-    };
-    let fleet = match let_in(port, (token_id, secret_sha256), &request.nonce, command).await? {
-        Applied::Enrolled { fleet } => fleet,
-        other => return Err(Status::internal(format!("unexpected answer {other:?}"))),
+    let (node_id, fleet) = if request.join_secret_proof.is_empty() {
+        spend_token(port, peer, &request).await?
+    } else {
+        let fleet = join_secret::proven_fleet(port, &request)?;
+        // The secret of one fleet must not give the id, and with it the documents, of another fleet's node.
+        let of_fleet = |id: &Uuid| {
+            port.group
+                .look(|state| state.node(NodeId(*id)).is_some_and(|it| it.fleet == fleet))
+        };
+        let wanted = Uuid::from_slice(&request.wanted_node_id)
+            .ok()
+            .filter(of_fleet);
+        (
+            choose_id(port, wanted.as_ref().map_or(&[], |it| it.as_bytes())).await?,
+            fleet,
+        )
     };
     let certificate_pem = issue(port, node_id, &fleet, &request.csr_pem)?;
     tracing::info!("certified {} for fleet {fleet}", node_id.krakend());
@@ -69,6 +70,31 @@ pub async fn enroll(
         lease_verifying_keys: lease_keys(port),
         managers: managers(port),
     })
+}
+
+async fn spend_token(
+    port: &NodePort,
+    peer: Option<IpAddr>,
+    request: &wire::EnrollRequest,
+) -> Result<(NodeId, FleetName), Status> {
+    let invalid = |error: krakend_proto::FieldError| Status::invalid_argument(error.to_string());
+    let token_id = uuid_from("token_id", &request.token_id).map_err(invalid)?;
+    let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
+    known(port, peer, (token_id, secret_sha256)).await?;
+    let node_id = choose_id(port, &request.wanted_node_id).await?;
+    let bad_request =
+        |error: rcgen::Error| Status::invalid_argument(format!("the certificate request: {error}"));
+    // A bad request costs no use of the token.
+    Authority::check_request(&request.csr_pem).map_err(bad_request)?;
+    let command = Command::EnrollNode {
+        token_id,
+        secret_sha256,
+        node_id,
+    };
+    match let_in(port, (token_id, secret_sha256), &request.nonce, command).await? {
+        Applied::Enrolled { fleet } => Ok((node_id, fleet)),
+        other => Err(Status::internal(format!("unexpected answer {other:?}"))),
+    }
 }
 
 /// Exchanges a manager's join token for the group secret. The use is committed first, and counts once for a newcomer that
@@ -249,7 +275,7 @@ pub fn managers(port: &NodePort) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{FleetName, JoinRole, JoinTokenRecord};
+    use krakend_domain::{JoinRole, JoinTokenRecord};
     use tonic::Code;
 
     use super::*;

@@ -6,6 +6,7 @@ mod certified;
 mod documents;
 mod enroll;
 mod goodbye;
+mod join_secret;
 mod labels;
 mod last_minutes;
 mod lease;
@@ -14,8 +15,11 @@ mod operate;
 mod orders;
 mod profiles;
 mod questions;
+mod refusals;
 mod registration;
 mod rollouts;
+mod seat_waiters;
+mod serving;
 mod session;
 mod sessions;
 mod statistics;
@@ -42,13 +46,18 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
-use crate::{epoch::NewestObeyed, limits::Limits, settings::Settings, trust::Trust, watch::Watch};
+use crate::{
+    epoch::NewestObeyed, limits::Limits, provision::Provision, settings::Settings, trust::Trust,
+    watch::Watch,
+};
 use certified::Unfit;
 
 pub use ask::{answer_relayed, ask_node};
 pub use candidates::{answer as answer_candidate, heard};
 pub use orders::prepare;
 pub use profiles::required_capabilities;
+pub use refusals::RefusalReporter;
+pub use seat_waiters::SeatWaiter;
 pub use sessions::{Sessions, Twins};
 
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
@@ -69,6 +78,8 @@ pub struct NodePort {
     pub newest_obeyed: NewestObeyed,
     /// Apart from the API's limits: nodes that show a wrong join token again and again keep no person out.
     pub joining: Limits,
+    pub refusals: RefusalReporter,
+    pub provision: Arc<Provision>,
     pub stop: CancellationToken,
 }
 
@@ -132,9 +143,26 @@ impl NodeService for Service {
         request: Request<wire::EnrollRequest>,
     ) -> Result<Response<wire::EnrollResponse>, Status> {
         let peer = request.remote_addr().map(|peer| peer.ip());
-        enroll::enroll(&self.port, peer, request.into_inner())
+        let enrolled = enroll::enroll(&self.port, peer, request.into_inner()).await;
+        refusals::reported(&self.port, peer, enrolled)
             .await
             .map(Response::new)
+    }
+
+    async fn discover(
+        &self,
+        request: Request<wire::DiscoverRequest>,
+    ) -> Result<Response<wire::DiscoverResponse>, Status> {
+        join_secret::discover(&self.port, &request.get_ref().nonce).map(Response::new)
+    }
+
+    async fn report_unknown_secret(
+        &self,
+        request: Request<wire::UnknownSecret>,
+    ) -> Result<Response<wire::UnknownSecret>, Status> {
+        let peer = request.remote_addr().map(|peer| peer.ip());
+        refusals::report(&self.port, peer, join_secret::UNKNOWN_SECRET).await;
+        Ok(Response::new(wire::UnknownSecret {}))
     }
 
     async fn enroll_manager(
@@ -142,7 +170,8 @@ impl NodeService for Service {
         request: Request<wire::EnrollManagerRequest>,
     ) -> Result<Response<wire::EnrollManagerResponse>, Status> {
         let peer = request.remote_addr().map(|peer| peer.ip());
-        enroll::enroll_manager(&self.port, peer, request.into_inner())
+        let enrolled = enroll::enroll_manager(&self.port, peer, request.into_inner()).await;
+        refusals::reported(&self.port, peer, enrolled)
             .await
             .map(Response::new)
     }
@@ -180,18 +209,19 @@ impl NodeService for Service {
         &self,
         request: Request<wire::DownloadRequest>,
     ) -> Result<Response<Self::DownloadStream>, Status> {
-        let node_id = certified::certified(&self.port, &request)?.node_id;
+        let certified = certified::certified(&self.port, &request)?;
+        let node_id = certified.node_id;
         let digest = krakend_proto::digest_from("digest", &request.get_ref().digest)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         if let Some(body) = candidates::download(&self.port, node_id, &digest) {
             return Ok(Response::new(in_chunks(body)));
         }
-        let fleet = find(&self.port, FIND_WITHIN, |state| {
-            state.node(node_id).map(|node| node.fleet.clone())
-        });
-        let fleet = fleet.await?;
-        let fleet =
-            fleet.ok_or_else(|| Status::permission_denied("this node is not registered"))?;
+        // A node without a seat has no record.
+        let fleet = self
+            .port
+            .group
+            .look(|state| state.node(node_id).map(|node| node.fleet.clone()));
+        let fleet = fleet.unwrap_or(certified.fleet);
         // A node that asks for a file has the document that names it, so this manager has the file, too.
         if let Some(file) = (self.port.group).look(|state| state.file(&fleet, &digest).cloned()) {
             let file = self

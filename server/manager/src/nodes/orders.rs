@@ -28,7 +28,7 @@ impl Standing {
         Some(Self::new(state, &node.fleet, state.order(node)))
     }
 
-    fn new(state: &ClusterState, fleet: &FleetName, order: NodeOrder) -> Self {
+    pub(super) fn new(state: &ClusterState, fleet: &FleetName, order: NodeOrder) -> Self {
         let version = state.version(fleet, order.version);
         let source = version.and_then(|it| state.version_by_digest(fleet, &it.digest));
         Self {

@@ -24,6 +24,7 @@ pub fn of(hello: &Hello) -> NodeProfile {
     // Sorted before they are cut, so that the same node always gives the same profile.
     let overrides: BTreeSet<_> = overrides.collect();
     NodeProfile {
+        ephemeral: hello.ephemeral,
         capabilities: capabilities.map(|it| short(it, MAX_NAME_CHARS)).collect(),
         overrides: overrides.into_iter().take(MAX_ENTRIES).collect(),
     }

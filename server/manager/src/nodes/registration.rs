@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use krakend_domain::{
     Applied, ClusterState, Command, FleetName, GatewayKind, Millis, NodeId, NodeRecord,
-    NodeRegistration, NodeState, Rejected,
+    NodeRegistration, NodeState, PROFILE_LEVEL, Rejected,
 };
 use krakend_proto::{node as wire, node::manager_message::Message as Out, uuid_from};
 use krakend_raft::ProposeError;
 use tonic::Status;
 
 use super::{
-    NodePort, moves,
+    NodePort, moves, profiles,
     session::{redirect, short},
 };
 use crate::clock;
@@ -30,6 +30,8 @@ pub enum Admission {
     },
     /// It ends with this.
     Ended(Out),
+    /// It ends with this refusal, and the node waits for a seat.
+    NoSeat(wire::Refused),
 }
 
 /// The record of a node that the group counts on. Whom it has taken out, by an operator or because its goodbye was late, must
@@ -70,7 +72,14 @@ pub async fn register(
     }
     let name = registration.name.clone();
     moves::log(&state, &registration);
-    let command = Command::RegisterNode(registration);
+    let command = if state.meta().feature_level >= PROFILE_LEVEL {
+        Command::RegisterNodeWith {
+            registration,
+            profile: profiles::of(hello),
+        }
+    } else {
+        Command::RegisterNode(registration)
+    };
     let until = Instant::now() + COMMIT_WITHIN;
     match port.group.propose_as_leader(term, command, until).await {
         Ok(proposed) => {
@@ -103,10 +112,15 @@ fn refused(port: &NodePort, node_id: NodeId, name: &str, rejected: &Rejected) ->
     if seat {
         tracing::debug!("{name} ({}) got no seat", node_id.krakend());
     }
-    Admission::Ended(Out::Refused(wire::Refused {
+    let refusal = wire::Refused {
         code: refusal_code(rejected).into(),
         message: rejected.to_string(),
-    }))
+    };
+    if seat {
+        Admission::NoSeat(refusal)
+    } else {
+        Admission::Ended(Out::Refused(refusal))
+    }
 }
 
 fn refusal_code(rejected: &Rejected) -> &'static str {

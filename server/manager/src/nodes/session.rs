@@ -33,6 +33,7 @@ use super::{
     profiles,
     questions::Questions,
     registration::{Admission, expect_registered, register},
+    serving::ServingOffer,
     sessions::{Place, SessionGuard, SessionInfo},
     statistics::Statistics,
     turns,
@@ -85,12 +86,20 @@ async fn drive(
     out: &Outgoing,
 ) -> Result<(), Status> {
     let leadership = *port.group.leadership().borrow();
-    if !leadership.is_me {
+    let has_leader = port.group.stale().leader.is_some();
+    if !leadership.is_me && has_leader {
         return say(out, redirect(port)).await;
     }
     let (node_id, fleet) = (certified.node_id, certified.fleet);
     let hello = first_message(&mut messages).await?;
-    let kept = waiting::for_seat(port, node_id, &mut messages, out).await;
+    let mut offer = ServingOffer::new(node_id, fleet.clone(), &hello);
+    if !has_leader {
+        offer.start_without_leader(port, out).await?;
+    }
+    if !leadership.is_me {
+        return say(out, redirect(port)).await;
+    }
+    let kept = waiting::for_seat(port, node_id, &mut offer, &mut messages, out).await;
     if kept.is_err() {
         port.sessions.hung_up(node_id);
     }
@@ -107,6 +116,10 @@ async fn drive(
     let (epoch, until_ms) = match admission {
         Admission::Admitted { epoch, until_ms } => (epoch, until_ms),
         Admission::Ended(word) => return say(out, word).await,
+        Admission::NoSeat(refusal) => {
+            offer.update_waiter(port, out).await?;
+            return say(out, Out::Refused(refusal)).await;
+        }
     };
     crate::epoch::compare(
         &port.group,

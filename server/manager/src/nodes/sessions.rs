@@ -19,18 +19,13 @@ use super::{
     last_minutes::LastMinutes,
     questions::{Asked, Questions},
     rollouts::ForRollouts,
+    seat_waiters::Refused,
     turns::TURN,
     waiting::Queue,
 };
 
 /// A session without a message for so long counts as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(4);
-
-/// A refused node asks again within a few seconds; one that does not has gone.
-const WAITS_FOR: Duration = Duration::from_secs(20);
-/// The same refusal is said again after this long.
-const REPEAT_AFTER: Duration = Duration::from_secs(60);
-const MAX_REFUSED: usize = 10_000;
 
 /// Twins are shown for so long after both were seen.
 const TWINS_LAST: Duration = Duration::from_secs(120);
@@ -44,7 +39,7 @@ pub struct Sessions {
     live: Mutex<HashMap<NodeId, Entry>>,
     /// Number of the next session: none is used twice, so an old one that ends late ends no other.
     next: AtomicU64,
-    refused: Mutex<HashMap<NodeId, Refused>>,
+    pub(super) refused: Mutex<HashMap<NodeId, Refused>>,
     runs: Mutex<HashMap<NodeId, Runs>>,
     pub(super) queue: Queue,
     pub(super) statistics: StatisticsTurns,
@@ -76,17 +71,6 @@ impl Default for StatisticsTurns {
     fn default() -> Self {
         Self(Semaphore::new(PARTS_AT_ONCE))
     }
-}
-
-/// A node without a seat.
-struct Refused {
-    name: String,
-    said: Instant,
-    asked: Instant,
-    /// Its question was kept, and it went away: it may have been stopped.
-    hung_up: bool,
-    /// Who asked first has the lower one.
-    order: u64,
 }
 
 /// Which processes have held sessions under one id. A process that ended never comes back under its run's id; one
@@ -293,70 +277,6 @@ impl Sessions {
         live.get(&node_id)
             .filter(|entry| entry.heard.elapsed() < SILENT_AFTER)
             .map(|entry| entry.info)
-    }
-
-    /// There was no seat for a node. Whether that should be said: not at each of its attempts.
-    pub fn refuse(&self, node_id: NodeId, name: &str) -> bool {
-        let now = Instant::now();
-        let mut refused = self.refused();
-        refused.retain(|_, it| now.duration_since(it.asked) < REPEAT_AFTER * 2);
-        if refused.len() >= MAX_REFUSED && !refused.contains_key(&node_id) {
-            return false;
-        }
-        let known = refused.get_mut(&node_id);
-        if let Some(known) = known {
-            known.asked = now;
-            known.hung_up = false;
-            let again = now.duration_since(known.said) >= REPEAT_AFTER;
-            if again {
-                known.said = now;
-            }
-            return again;
-        }
-        let first = Refused {
-            name: name.into(),
-            said: now,
-            asked: now,
-            hung_up: false,
-            order: self.queue.next_order(),
-        };
-        refused.insert(node_id, first);
-        true
-    }
-
-    /// When a node that was refused lately asked first, as a number; it still waits.
-    pub(super) fn waits(&self, node_id: NodeId) -> Option<u64> {
-        let mut refused = self.refused();
-        let known = refused.get_mut(&node_id)?;
-        if known.asked.elapsed() >= WAITS_FOR {
-            return None;
-        }
-        known.asked = Instant::now();
-        known.hung_up = false;
-        Some(known.order)
-    }
-
-    /// A node that waits has ended its connection. Its place in the queue stays: it may be back in a moment.
-    pub(super) fn hung_up(&self, node_id: NodeId) {
-        if let Some(known) = self.refused().get_mut(&node_id) {
-            known.hung_up = true;
-        }
-    }
-
-    /// Names of the nodes that wait for a seat.
-    pub fn waiting(&self) -> Vec<String> {
-        let refused = self.refused();
-        let waits = refused.values();
-        let waits = waits.filter(|it| !it.hung_up && it.asked.elapsed() < WAITS_FOR);
-        let mut names: Vec<_> = waits.map(|it| it.name.clone()).collect();
-        names.sort();
-        names
-    }
-
-    fn refused(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, Refused>> {
-        self.refused
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, Entry>> {

@@ -14,6 +14,7 @@ use tonic::{Status, Streaming};
 use super::{
     NodePort,
     enroll::managers,
+    serving::ServingOffer,
     session::{HEARTBEAT, Outgoing, say},
 };
 use crate::clock;
@@ -98,9 +99,10 @@ pub enum Kept {
 }
 
 /// Keeps the question of a node that was refused a seat lately, while there is none and this manager leads.
-pub async fn for_seat(
+pub(super) async fn for_seat(
     port: &NodePort,
     node_id: NodeId,
+    offer: &mut ServingOffer,
     messages: &mut Streaming<wire::NodeMessage>,
     out: &Outgoing,
 ) -> Result<Kept, Status> {
@@ -115,6 +117,7 @@ pub async fn for_seat(
     };
     let mut nodes = port.watch.receiver(Topic::Nodes);
     let mut license = port.watch.receiver(Topic::License);
+    let mut versions = port.watch.receiver(Topic::Versions);
     let mut leader = port.group.leadership();
     // At least as often as a silent manager is given up. A seat that is held for a time gets free without a change.
     let mut beat = tokio::time::interval(HEARTBEAT);
@@ -127,8 +130,10 @@ pub async fn for_seat(
         if place.is_turn(free_seats(port), Instant::now()) {
             return Ok(Kept::AskAnew);
         }
+        offer.update_waiter(port, out).await?;
         tokio::select! {
             _ = leader.changed() => {}
+            _ = versions.changed() => {}
             _ = nodes.changed() => {}
             _ = license.changed() => {}
             _ = beat.tick() => {

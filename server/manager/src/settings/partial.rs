@@ -69,6 +69,21 @@ pub struct Partial {
     /// File with the key that licences are verified with [default: one that derives from the group secret]
     #[arg(long, value_name = "FILE")]
     pub license_key_file: Option<PathBuf>,
+    /// File with the token that a new group gets as its first admin token [default: one is made, in DATA_DIR/admin-token]
+    #[arg(long, value_name = "FILE")]
+    pub admin_token_file: Option<PathBuf>,
+    /// File with a licence, which is installed unless the group has one that lasts as long [default: none]
+    #[arg(long, value_name = "FILE")]
+    pub license_file: Option<PathBuf>,
+    /// File with a secret by which nodes join a fleet, or a directory with one such file for each fleet, named after it; can be
+    /// repeated [default: none]
+    #[arg(long, value_name = "[FLEET=]FILE")]
+    #[serde(deserialize_with = "texts")]
+    pub join_secret_file: Option<Vec<String>>,
+    /// File with an operator token that is bound to a fleet, or a directory as for --join-secret-file; can be repeated [default: none]
+    #[arg(long, value_name = "[FLEET=]FILE")]
+    #[serde(deserialize_with = "texts")]
+    pub fleet_token_file: Option<Vec<String>>,
     /// off, or auto for HTTPS with a certificate that the group's authority signs [default: off]
     #[arg(long, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
@@ -189,6 +204,10 @@ impl Partial {
             min_voters: self.min_voters.or(other.min_voters),
             secret_file: self.secret_file.or(other.secret_file),
             license_key_file: self.license_key_file.or(other.license_key_file),
+            admin_token_file: self.admin_token_file.or(other.admin_token_file),
+            license_file: self.license_file.or(other.license_file),
+            join_secret_file: self.join_secret_file.or(other.join_secret_file),
+            fleet_token_file: self.fleet_token_file.or(other.fleet_token_file),
             https: self.https.or(other.https),
             https_certificate_file: self.https_certificate_file.or(other.https_certificate_file),
             https_key_file: self.https_key_file.or(other.https_key_file),

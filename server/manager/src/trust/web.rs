@@ -55,6 +55,10 @@ impl WebAuthority {
         })
     }
 
+    pub fn certificate_pem(&self) -> String {
+        self.certificate.pem()
+    }
+
     /// A fresh key and certificate for these host names and addresses. It proves no role.
     ///
     /// `trusted` is the file of authorities that this manager gave out until now. Where the group's own is in it, copies are about

@@ -272,6 +272,7 @@ fn is_of_nodes(command: &Command) -> bool {
             | Command::RecordCertificate { .. }
             | Command::SetMetricsAddress { .. }
             | Command::SetNodeProfile { .. }
+            | Command::RegisterNodeWith { .. }
             | Command::ReportTrouble { .. }
             | Command::ReportGossip { .. }
             | Command::ReportDrift { .. }

@@ -61,9 +61,7 @@ impl Inner {
                 return self.was_let_in();
             };
             if steps % SAY_EVERY == SAY_EVERY - 1 {
-                tracing::warn!(
-                    "waiting to become a member of the group: {reason}; a manager that runs and is not reachable may have another group secret"
-                );
+                tracing::warn!("waiting to become a member of the group: {reason}");
             }
             self.waits_for.send_replace(Some(reason));
             steps = steps.wrapping_add(1);
@@ -126,7 +124,42 @@ impl Inner {
                 unheard(&missing)
             )));
         }
+        if let Some(reason) = self.wrong_address(peers, &found).await {
+            return Ok(Step::Waiting(reason));
+        }
         self.initiate(&seen, &found, expect).await
+    }
+
+    /// The group's first entry holds the advertised addresses, and a group that cannot reach them never elects a leader to correct
+    /// them. So each one that `peers` does not list is tried first.
+    async fn wrong_address(&self, peers: &[String], found: &Found) -> Option<String> {
+        let own = self.probe_reply();
+        let managers = found.values().map(|(_, it)| it).chain([&own]);
+        let unlisted = managers.filter(|it| !peers.contains(&it.node.raft_address));
+        let checks = unlisted.map(|manager| async move {
+            let (name, address) = (&manager.node.name, &manager.node.raft_address);
+            let problem = match self.probe_one(address).await {
+                Ok(reply) if reply.manager_id == manager.manager_id => return None,
+                Ok(reply) => format!("it leads to the manager {}", reply.node.name),
+                Err(error) => error.to_string(),
+            };
+            Some(format!(
+                "the manager {name} cannot be reached at {address}, which it advertises ({problem}): set its `advertise` to its name in `peers`, and restart it"
+            ))
+        });
+        join_all(checks).await.into_iter().flatten().next()
+    }
+
+    async fn probe_one(&self, address: &str) -> Result<ProbeReply, AskError> {
+        let request = ProbeRequest::default();
+        let probe = self.peers.ask(
+            address,
+            None,
+            &request,
+            PROBE_WITHIN,
+            |mut client, request| async move { client.probe(request).await },
+        );
+        probe.await
     }
 
     async fn form_alone(&self) -> Result<Step, FormError> {
@@ -142,16 +175,7 @@ impl Inner {
     /// Asks all peers who they are, without our own answer, and says who did not answer.
     pub(super) async fn probe(&self, peers: &[&String]) -> (Found, Vec<String>) {
         let ask = |peer: String| async move {
-            let answer: Result<ProbeReply, AskError> = self
-                .peers
-                .ask(
-                    &peer,
-                    None,
-                    &ProbeRequest::default(),
-                    PROBE_WITHIN,
-                    |mut client, request| async move { client.probe(request).await },
-                )
-                .await;
+            let answer = self.probe_one(&peer).await;
             (peer, answer)
         };
         let me = self.local.id().0;
@@ -319,7 +343,10 @@ impl Inner {
 fn unheard(missing: &[String]) -> String {
     match missing {
         [] => String::new(),
-        _ => format!("; {}", missing.join("; ")),
+        _ => format!(
+            "; {}; a manager that runs at such an address may have another group secret",
+            missing.join("; ")
+        ),
     }
 }
 

@@ -138,12 +138,12 @@ async fn require_unedited_preview(body: &Bytes) -> Result<(), Failure> {
     ))
 }
 
-/// The ineffective protections of the versions that the fleet's nodes serve, or of its newest version while none serves any.
+/// The ineffective protections of the versions that the fleet's nodes serve, or of its serving version while none serves any.
 fn served_unprotected(state: &ClusterState, fleet: &FleetName) -> BTreeSet<String> {
     let applied = running(state, fleet).filter_map(|node| Some(node.applied.as_ref()?.number));
     let mut numbers: BTreeSet<u64> = applied.collect();
     if numbers.is_empty() {
-        numbers.extend(state.newest_version(fleet).map(|it| it.number));
+        numbers.insert(state.serving_version(fleet));
     }
     let documents = numbers
         .into_iter()

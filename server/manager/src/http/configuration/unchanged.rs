@@ -44,7 +44,7 @@ fn served<'a>(
     how: &How,
 ) -> Option<&'a VersionRecord> {
     let newest = state.newest_version(&publication.fleet)?;
-    if state.completed_version(&newest.fleet) != newest.number {
+    if state.serving_version(&newest.fleet) != newest.number {
         let rollout = state.rollout_of(&newest.fleet, newest.number)?;
         if !rollout.is_under_way() || how.urgent.is_some() {
             return None;

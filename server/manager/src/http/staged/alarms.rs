@@ -31,7 +31,13 @@ fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Al
         Change::Restart => format!("`{abort}` ends it"),
         _ => format!("`{abort}` goes back"),
     };
+    let unconfirmed = state.unconfirmed_returns(rollout);
     let (kind, what, next) = match (rollout.phase, reason) {
+        (Phase::RolledBack, _) if !unconfirmed.is_empty() => (
+            "rollout-halted",
+            format!("failed, and {} did not confirm the way back", shown::names(&unconfirmed)),
+            "Clients may still be affected: `krakend-cluster-manager nodes show` says why; drain or restart the node".into(),
+        ),
         (_, Reason::Paused { .. } | Reason::Aborted { .. }) => return None,
         (_, Reason::Backend { .. }) => (
             "rollout-paused",
@@ -55,7 +61,7 @@ fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Al
         ),
         (Phase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
             "rollout-halted",
-            format!("failed, and the fleet serves v{}", rollout.from),
+            format!("failed, and the fleet serves v{}", state.serving_version(&rollout.fleet)),
             format!(
                 "Clients are not affected any more; publish a fix, or use `{}`",
                 rollout.command("retry")
@@ -86,7 +92,7 @@ pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
         let mut labels = vec![("fleet", fleet.to_string())];
         let is_frozen = state.freeze(fleet).is_some();
         frozen.get_or_create(&labels).set(is_frozen.into());
-        (completed.get_or_create(&labels)).set(state.completed_version(fleet) as i64);
+        (completed.get_or_create(&labels)).set(state.serving_version(fleet) as i64);
         let Some(rollout) = state.latest_rollout(fleet) else {
             continue;
         };
@@ -109,9 +115,5 @@ pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
         switched,
     );
     registry.register("fleet_frozen", "1 while pipelines may not publish", frozen);
-    registry.register(
-        "fleet_completed_version",
-        "The last completed version",
-        completed,
-    );
+    registry.register("fleet_completed_version", "The serving version", completed);
 }

@@ -2,8 +2,8 @@
 
 use krakend_api as api;
 use krakend_domain::{
-    Action, Change, ClusterState, Comparison, Figures, Freeze, Member, NodeState, Phase, Reason,
-    Rollout, plural,
+    Action, Change, ClusterState, Comparison, Figures, Freeze, Member, NodeRecord, NodeState,
+    Phase, Reason, Rollout, plural,
 };
 
 use super::how::shown_rules;
@@ -49,7 +49,9 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         Action::Abort => api::RolloutAction::Abort,
         Action::Retry => api::RolloutAction::Retry,
     });
+    let unconfirmed = state.unconfirmed_returns(rollout);
     api::RolloutSummary {
+        unconfirmed_nodes: unconfirmed.iter().map(|it| it.name.clone()).collect(),
         id: rollout.id,
         fleet: rollout.fleet.to_string(),
         change,
@@ -58,7 +60,7 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         gateway,
         author: rollout.author.clone(),
         phase: phase(rollout),
-        message: sentence(rollout, (switched, nodes)),
+        message: sentence(rollout, (switched, nodes), &unconfirmed),
         reason: rollout.reason.as_ref().map(|reason| api::RolloutReason {
             kind: reason.kind().into(),
             message: reason.to_string(),
@@ -84,14 +86,18 @@ pub fn switched(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
     (switched as u32, rollout.members().count() as u32)
 }
 
-fn sentence(rollout: &Rollout, (switched, nodes): (u32, u32)) -> String {
+fn sentence(
+    rollout: &Rollout,
+    (switched, nodes): (u32, u32),
+    unconfirmed: &[&NodeRecord],
+) -> String {
     let subject = rollout.subject();
     let on = format!("{switched} of {}", plural(nodes, "node"));
     let why = rollout
         .reason
         .as_ref()
         .map_or(String::new(), |it| format!(": {it}"));
-    let was_tried = rollout.members().any(|it| it.ordered.is_some());
+    let was_tried = rollout.members().any(|it| it.ordered.is_some()) || !unconfirmed.is_empty();
     let can_go_back = rollout.change != Change::Restart;
     let back = match rollout.change {
         Change::Version => format!(" to v{}", rollout.from),
@@ -99,6 +105,9 @@ fn sentence(rollout: &Rollout, (switched, nodes): (u32, u32)) -> String {
     };
     match rollout.phase {
         _ if rollout.is_paused() => format!("Paused {subject} on {on}{why}"),
+        Phase::Preparing | Phase::Switching if nodes == 0 && rollout.change == Change::Version => {
+            format!("Waiting for a node to try {subject} on")
+        }
         Phase::Preparing => format!("Preparing {subject} on {}", plural(nodes, "node")),
         Phase::Switching if rollout.at == 0 && rollout.rules.has_canary => {
             format!("Rolling out {subject} to the canary")
@@ -115,12 +124,32 @@ fn sentence(rollout: &Rollout, (switched, nodes): (u32, u32)) -> String {
         }
         Phase::RollingBack | Phase::RolledBack if !can_go_back => format!("Stopped {subject}{why}"),
         Phase::RollingBack => format!("Rolling {subject} back{back}{why}"),
+        Phase::RolledBack if !unconfirmed.is_empty() => {
+            format!(
+                "Could not roll {subject} back{back} on {}{why}",
+                names(unconfirmed)
+            )
+        }
         Phase::RolledBack => format!("Rolled {subject} back{back}{why}"),
         Phase::Complete if rollout.is_watched() && rollout.reason.is_some() => {
             format!("Completed {subject}, but the fleet serves worse since{why}")
         }
         Phase::Complete => format!("Completed {subject} on {}", plural(nodes, "node")),
         Phase::Superseded => format!("A newer publication replaced {subject}"),
+    }
+}
+
+/// The first few names, and the number of the others.
+pub fn names(nodes: &[&NodeRecord]) -> String {
+    const MAX_NAMED: usize = 3;
+    let named: Vec<_> = nodes
+        .iter()
+        .take(MAX_NAMED)
+        .map(|it| it.name.as_str())
+        .collect();
+    match nodes.len() - named.len() {
+        0 => named.join(", "),
+        others => format!("{} and {others} more", named.join(", ")),
     }
 }
 
@@ -147,7 +176,13 @@ fn step(state: &ClusterState, rollout: &Rollout, member: &Member) -> api::Rollou
             false => Step::Pending,
         }
     } else if is_back {
-        match is_at_work && !node.is_some_and(has_order) {
+        let has_change = |it: &NodeRecord| {
+            rollout.is_latest
+                && it.state == NodeState::Active
+                && rollout.change == Change::Version
+                && it.serves(rollout.version, (0, 0))
+        };
+        match (is_at_work && !node.is_some_and(has_order)) || node.is_some_and(has_change) {
             true => Step::RollingBack,
             false => Step::RolledBack,
         }

@@ -178,6 +178,7 @@ pub fn of_level_12() -> Vec<Step> {
     let profile = krakend_domain::NodeProfile {
         capabilities: ["syntax-4".into()].into(),
         overrides: [("KRAKEND_PORT".into(), "9000".into())].into(),
+        ephemeral: false,
     };
     let node_id = krakend_domain::NodeId(super::NODES[0]);
     vec![always(Command::SetNodeProfile { node_id, profile })]

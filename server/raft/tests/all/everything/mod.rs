@@ -75,6 +75,7 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::File(..) => "file",
         RecordKey::Bundle(..) => "bundle",
         RecordKey::NodeProfile(_) => "node profile",
+        RecordKey::VersionHistory(..) => "version history",
     }
 }
 
@@ -125,7 +126,7 @@ pub fn kinds_of(level: u32) -> Vec<&'static str> {
         ]);
     }
     if level >= 12 {
-        kinds.push("node profile");
+        kinds.extend(["node profile", "version history"]);
     }
     kinds
 }

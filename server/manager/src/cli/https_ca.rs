@@ -1,0 +1,57 @@
+//! `https-ca`: gives a job that has only a join secret the authority by which it verifies the managers' API.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, anyhow};
+use krakend_cli::output::write_to;
+use krakend_log::tell;
+use krakend_proto::join::{JoinSecret, discover};
+use krakend_settings::{host_and_port, parse_duration, read_secret, secret_words};
+
+use crate::settings::NODE_PORT;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(clap::Args)]
+pub struct HttpsCa {
+    /// A manager's port for nodes (7000)
+    #[arg(long, value_name = "HOST:PORT")]
+    seed: String,
+    /// File with a join secret that the manager has
+    #[arg(long, value_name = "FILE")]
+    join_secret_file: PathBuf,
+    /// File to write [default: standard output]
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// How long to wait for a manager that has the secret
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
+    timeout: u64,
+}
+
+impl HttpsCa {
+    pub async fn run(self) -> anyhow::Result<()> {
+        let seed =
+            host_and_port(&self.seed, NODE_PORT).map_err(|reason| anyhow!("--seed: {reason}"))?;
+        let words = secret_words(&read_secret(&self.join_secret_file)?.text);
+        let secrets: Result<Vec<_>, _> = words.iter().map(|it| JoinSecret::new(it)).collect();
+        let secrets = secrets.context("the join secret cannot be used")?;
+        let (started, mut reported) = (Instant::now(), String::new());
+        loop {
+            match discover(&seed, &secrets).await {
+                Ok(found) => return write_to(self.file.as_deref(), found.https_ca_pem.as_bytes()),
+                Err(error) if started.elapsed().as_secs() >= self.timeout => {
+                    return Err(error.into());
+                }
+                Err(error) if error.to_string() != reported => {
+                    reported = error.to_string();
+                    tell!("waiting: {reported}");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! `kubernetes-secret`: generates secrets inside the cluster, because a chart that does so in its templates renders differently each time.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Context, bail};
+use bytes::Bytes;
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt, Full};
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use krakend_cli::Output;
+use krakend_connect::Connector;
+use krakend_domain::Digest;
+use serde_json::{Map, Value, json};
+
+const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Another job may write the Secret between the read and the write.
+const MAX_ATTEMPTS: usize = 3;
+
+#[derive(clap::Args)]
+pub struct KubernetesSecret {
+    /// Name of the Secret, in the pod's namespace
+    #[arg(value_parser = path_segment)]
+    name: String,
+    /// Keys that it must have; a missing one gets 64 random hexadecimal digits, and none is ever changed
+    #[arg(required = true, value_name = "KEY")]
+    keys: Vec<String>,
+}
+
+fn path_segment(name: &str) -> Result<String, &'static str> {
+    let is_valid = name.starts_with(|it: char| it.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || "-.".contains(it));
+    is_valid
+        .then(|| name.to_owned())
+        .ok_or("use lower-case letters, digits, `-` and `.`")
+}
+
+impl KubernetesSecret {
+    pub async fn run(self, output: Output) -> anyhow::Result<()> {
+        let api = SecretsApi::of_this_pod()?;
+        let path = format!("/{}", self.name);
+        for _ in 0..MAX_ATTEMPTS {
+            let existing = api.send(Method::GET, &path, None).await?;
+            let existing = (existing.status != StatusCode::NOT_FOUND)
+                .then(|| existing.into_body())
+                .transpose()?;
+            let Some(body) = self.missing_keys(existing.as_ref()) else {
+                return output.done(
+                    "kubernetes-secret",
+                    &self.name,
+                    &format!("the Secret {} has all its keys", self.name),
+                );
+            };
+            let (method, path) = if existing.is_some() {
+                (Method::PATCH, path.as_str())
+            } else {
+                (Method::POST, "")
+            };
+            let written = api.send(method, path, Some(&body)).await?;
+            if written.status != StatusCode::CONFLICT {
+                written.into_body()?;
+                return output.done(
+                    "kubernetes-secret",
+                    &self.name,
+                    &format!("generated the missing keys of the Secret {}", self.name),
+                );
+            }
+        }
+        bail!("the Secret {} keeps changing: try again", self.name)
+    }
+
+    /// The Secret to create, or a merge patch that holds only for the version that was read. `None` if no key is missing.
+    fn missing_keys(&self, existing: Option<&Value>) -> Option<Value> {
+        let missing = self
+            .keys
+            .iter()
+            .filter(|key| existing.is_none_or(|it| it["data"].get(key).is_none()));
+        let values: Map<_, _> = missing
+            .map(|key| (key.clone(), Digest(rand::random()).to_string().into()))
+            .collect();
+        let mut metadata = json!({ "name": self.name });
+        if let Some(existing) = existing {
+            metadata["resourceVersion"] = existing["metadata"]["resourceVersion"].clone();
+        }
+        (!values.is_empty()).then(|| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": values }))
+    }
+}
+
+/// The Secrets of the pod's namespace, as its service account sees them.
+struct SecretsApi {
+    client: Client<Connector, Full<Bytes>>,
+    url: String,
+    token: String,
+}
+
+struct ApiResponse {
+    status: StatusCode,
+    body: Value,
+}
+
+impl SecretsApi {
+    fn of_this_pod() -> anyhow::Result<Self> {
+        let variable = |name| {
+            std::env::var(name)
+                .with_context(|| format!("{name} is not set: this command runs in a pod"))
+        };
+        let (host, port) = (
+            variable("KUBERNETES_SERVICE_HOST")?,
+            variable("KUBERNETES_SERVICE_PORT")?,
+        );
+        let host = krakend_settings::host(&host).map_err(anyhow::Error::msg)?;
+        let account = Path::new(SERVICE_ACCOUNT);
+        let read = |name| {
+            let text = std::fs::read_to_string(account.join(name));
+            let text = text.with_context(|| {
+                format!(
+                    "reading {SERVICE_ACCOUNT}/{name}: the pod needs its service account's token"
+                )
+            });
+            text.map(|it| it.trim().to_owned())
+        };
+        let (namespace, token) = (read("namespace")?, read("token")?);
+        let connector = Connector::new(
+            Some(&account.join("ca.crt")),
+            "the service account's ca.crt",
+        )?;
+        Ok(Self {
+            client: Client::builder(TokioExecutor::new()).build(connector),
+            url: format!("https://{host}:{port}/api/v1/namespaces/{namespace}/secrets"),
+            token,
+        })
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> anyhow::Result<ApiResponse> {
+        let content_type = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.url))
+            .header("authorization", format!("Bearer {}", self.token))
+            .header("content-type", content_type)
+            .body(body.map(Value::to_string).unwrap_or_default().into())?;
+        let exchange = async {
+            let (head, body) = self.client.request(request).await?.into_parts();
+            let body =
+                serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default();
+            anyhow::Ok(ApiResponse {
+                status: head.status,
+                body,
+            })
+        };
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
+        response
+            .context("the Kubernetes API did not respond in time")?
+            .context("asking the Kubernetes API")
+    }
+}
+
+impl ApiResponse {
+    fn into_body(self) -> anyhow::Result<Value> {
+        if !self.status.is_success() {
+            let message = self.body["message"].as_str().unwrap_or_default();
+            bail!(
+                "the Kubernetes API responded with {}: {message}; the service account must be allowed to get, create and patch the Secret",
+                self.status
+            );
+        }
+        Ok(self.body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_missing_keys_are_written_and_only_to_the_version_that_was_read() {
+        let command = KubernetesSecret {
+            name: "gateway".into(),
+            keys: vec!["a".into(), "b".into()],
+        };
+        let created = command.missing_keys(None).expect("a Secret");
+        assert_ne!(created["stringData"]["a"], created["stringData"]["b"]);
+        assert_eq!(created["stringData"]["a"].as_str().map(str::len), Some(64));
+
+        let mut existing =
+            json!({ "metadata": { "resourceVersion": "7" }, "data": { "a": "eA==" } });
+        let patch = command.missing_keys(Some(&existing)).expect("a patch");
+        assert!(
+            patch["stringData"]
+                .as_object()
+                .is_some_and(|it| it.keys().eq(["b"]))
+        );
+        assert_eq!(patch["metadata"]["resourceVersion"], "7");
+        existing["data"]["b"] = "eQ==".into();
+        assert_eq!(command.missing_keys(Some(&existing)), None);
+    }
+}

@@ -1,0 +1,51 @@
+//! The manager's side of a join secret. It changes no state, so it also works without a leader.
+
+use krakend_domain::FleetName;
+use krakend_proto::{join::NONCE_BYTES, node as wire};
+use tonic::Status;
+
+use super::NodePort;
+use crate::trust::WebAuthority;
+
+pub(super) const UNKNOWN_SECRET: &str =
+    "its join secret is in no `join_secret_file` of this manager";
+
+/// Signs the group's authorities with every join secret.
+pub(super) fn discover(port: &NodePort, nonce: &[u8]) -> Result<wire::DiscoverResponse, Status> {
+    if nonce.len() != NONCE_BYTES {
+        return Err(Status::invalid_argument("a nonce has 32 bytes"));
+    }
+    if port.group.look(|state| state.meta().group_id.is_none()) {
+        return Err(Status::unavailable("its group has not formed yet"));
+    }
+    let ring = port.trust.ring();
+    let held = ring.in_use();
+    let web = WebAuthority::derive(&held.secret, &held.authority);
+    let web = web.map_err(|error| Status::internal(error.to_string()))?;
+    let mut response = wire::DiscoverResponse {
+        ca_sha256: held.authority.fingerprint().0.to_vec().into(),
+        // Managers that began with release 0.1.0 still sign with the group's own authority.
+        https_ca_pem: web.certificate_pem() + &held.authority.certificate_pem(),
+        signatures: Vec::new(),
+    };
+    let inputs = port.provision.inputs();
+    let secrets = inputs.join_secrets.iter();
+    response.signatures = secrets
+        .map(|(_, secret)| secret.sign_discovery(nonce, &response).into())
+        .collect();
+    Ok(response)
+}
+
+/// The fleet whose secret signed the request.
+pub(super) fn proven_fleet(
+    port: &NodePort,
+    request: &wire::EnrollRequest,
+) -> Result<FleetName, Status> {
+    let inputs = port.provision.inputs();
+    let mut secrets = inputs.join_secrets.iter();
+    let found = secrets
+        .find(|(_, secret)| secret.accepts_proof(&request.csr_pem, &request.join_secret_proof));
+    found
+        .map(|(fleet, _)| fleet.clone())
+        .ok_or_else(|| Status::permission_denied(UNKNOWN_SECRET))
+}

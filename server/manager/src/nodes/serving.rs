@@ -1,0 +1,91 @@
+//! Gives the fleet's serving version to a node that gets no session, so that neither the licence nor a lost quorum stops traffic.
+
+use krakend_domain::{ClusterState, Digest, FleetName, NodeId, NodeOrder};
+use krakend_proto::{digest_from, node as wire, node::manager_message::Message as Out};
+use tonic::Status;
+
+use super::{
+    NodePort,
+    orders::Standing,
+    session::{Outgoing, say},
+};
+
+/// One node that may need the serving version.
+pub(super) struct ServingOffer {
+    node_id: NodeId,
+    fleet: FleetName,
+    is_understood: bool,
+    /// The version that the node serves, or was sent in this session.
+    version: Option<(u64, Digest)>,
+    /// Whether it was told that its fleet has no version.
+    knows_fleet_is_empty: bool,
+}
+
+impl ServingOffer {
+    pub fn new(node_id: NodeId, fleet: FleetName, hello: &wire::Hello) -> Self {
+        let applied = hello.applied.as_ref();
+        Self {
+            node_id,
+            fleet,
+            is_understood: hello.takes_serving,
+            version: applied
+                .and_then(|it| Some((it.number, digest_from("digest", &it.digest).ok()?))),
+            knows_fleet_is_empty: false,
+        }
+    }
+
+    /// For a node without a seat: its first version, and every way back.
+    pub async fn update_waiter(&mut self, port: &NodePort, out: &Outgoing) -> Result<(), Status> {
+        self.send(port, out).await?;
+        let number = self.version.map_or(0, |it| it.0);
+        port.sessions
+            .note_waiter_version(self.node_id, &self.fleet, number);
+        Ok(())
+    }
+
+    /// Without a leader this manager's state may be behind, so it changes no node's version and calls no fleet empty.
+    pub async fn start_without_leader(
+        &mut self,
+        port: &NodePort,
+        out: &Outgoing,
+    ) -> Result<(), Status> {
+        self.knows_fleet_is_empty = true;
+        if self.version.is_none() {
+            self.send(port, out).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, port: &NodePort, out: &Outgoing) -> Result<(), Status> {
+        let state = port.group.stale().state;
+        let Some(order) = self.due_order(&state) else {
+            return Ok(());
+        };
+        let desired = Standing::new(&state, &self.fleet, order)
+            .on_the_wire(port)
+            .await;
+        let desired = desired.map_err(Status::data_loss)?;
+        self.version = state
+            .version(&self.fleet, order.version)
+            .map(|it| (it.number, it.digest));
+        self.knows_fleet_is_empty = true;
+        say(out, Out::Serving(desired)).await
+    }
+
+    fn due_order(&self, state: &ClusterState) -> Option<NodeOrder> {
+        let base = state.base_order(&self.fleet);
+        // A former member of a rollout would ignore the fleet's order, which is older than its own.
+        let order = state
+            .node(self.node_id)
+            .map_or(base, |node| state.order(node));
+        let is_due = match &self.version {
+            None => order.version > 0 || !self.knows_fleet_is_empty,
+            Some((number, digest)) => {
+                order.version == base.version
+                    && base.version > 0
+                    && !state.may_keep_version(&self.fleet, *number, digest)
+            }
+        };
+        (self.is_understood && is_due).then_some(order)
+    }
+}

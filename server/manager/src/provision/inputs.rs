@@ -1,0 +1,335 @@
+//! Reads the secrets and the licence that the operator prepared, from their files and variables.
+
+use std::path::{Path, PathBuf};
+
+use krakend_domain::{Digest, FleetName};
+use krakend_proto::join::{JoinSecret, MIN_SECRET_CHARS, ShortSecretError};
+use krakend_settings::{SecretError, one_word, read_secret, secret_words};
+use sha2::{Digest as _, Sha256};
+use zeroize::Zeroizing;
+
+use crate::settings::{FleetFile, Settings};
+
+/// Looks a variable up; an empty one is not set.
+pub type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
+
+/// An input cannot be used. No message has a part of a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum InputError {
+    #[error("{key} {source}")]
+    File {
+        key: &'static str,
+        source: SecretError,
+    },
+    #[error("{key} {}: {reason}", path.display())]
+    Path {
+        key: &'static str,
+        path: PathBuf,
+        reason: String,
+    },
+    #[error("the secret in {origin} cannot be used: {source}")]
+    Short {
+        origin: String,
+        source: ShortSecretError,
+    },
+    #[error("the fleets {first} and {second} have the same secret in {key}: give each its own")]
+    Shared {
+        key: &'static str,
+        first: FleetName,
+        second: FleetName,
+    },
+}
+
+/// It has no `Debug`, because it holds secrets.
+#[derive(Default)]
+pub struct Inputs {
+    pub admin_token: Option<Digest>,
+    pub license: Option<String>,
+    pub join_secrets: Vec<(FleetName, JoinSecret)>,
+    pub fleet_tokens: Vec<(FleetName, Digest)>,
+    /// Whatever cannot be read is left out, so that a removed secret opens nothing.
+    pub errors: Vec<InputError>,
+}
+
+/// One setting with secrets for several fleets.
+struct FleetSetting<'s> {
+    key: &'static str,
+    variable: &'static str,
+    files: &'s [FleetFile],
+}
+
+type FleetSecrets = Vec<(FleetName, Zeroizing<String>)>;
+
+impl Inputs {
+    pub fn from_process(settings: &Settings) -> Self {
+        Self::read(settings, &|name| {
+            std::env::var(name).ok().filter(|it| !it.trim().is_empty())
+        })
+    }
+
+    pub(super) fn read(settings: &Settings, environment: Environment<'_>) -> Self {
+        let mut errors = Vec::new();
+        let join_secrets = FleetSetting {
+            key: "join_secret_file",
+            variable: "KRAKEND_CM_JOIN_SECRET",
+            files: &settings.join_secret_files,
+        };
+        let fleet_tokens = FleetSetting {
+            key: "fleet_token_file",
+            variable: "KRAKEND_CM_FLEET_TOKEN",
+            files: &settings.fleet_token_files,
+        };
+        let join_secrets = join_secrets.read(environment, &mut errors).into_iter();
+        let fleet_tokens = fleet_tokens.read(environment, &mut errors).into_iter();
+        Self {
+            join_secrets: join_secrets
+                .filter_map(|it| Some((it.0, JoinSecret::new(&it.1).ok()?)))
+                .collect(),
+            fleet_tokens: fleet_tokens.map(|it| (it.0, sha256(&it.1))).collect(),
+            admin_token: admin_token(settings, environment)
+                .map_err(|it| errors.push(it))
+                .ok()
+                .flatten(),
+            license: license(settings, environment)
+                .map_err(|it| errors.push(it))
+                .ok()
+                .flatten(),
+            errors,
+        }
+    }
+}
+
+impl FleetSetting<'_> {
+    fn read(&self, environment: Environment<'_>, errors: &mut Vec<InputError>) -> FleetSecrets {
+        let mut secrets = FleetSecrets::new();
+        let value = Zeroizing::new(environment(self.variable).unwrap_or_default());
+        for word in secret_words(&value) {
+            let (fleet, secret) = split_fleet(&word);
+            errors.extend(self.add(&mut secrets, fleet, secret, self.variable).err());
+        }
+        for entry in self.files {
+            for file in self.files_of(entry) {
+                errors.extend(
+                    file.and_then(|(fleet, path)| self.add_file(&mut secrets, &fleet, &path))
+                        .err(),
+                );
+            }
+        }
+        secrets
+    }
+
+    /// Kubernetes keeps a mounted Secret's own files behind names that begin with a dot.
+    fn files_of(&self, entry: &FleetFile) -> Vec<Result<(FleetName, PathBuf), InputError>> {
+        if entry.fleet.is_some() || !entry.path.is_dir() {
+            let fleet = entry.fleet.clone().unwrap_or_else(FleetName::default_fleet);
+            return vec![Ok((fleet, entry.path.clone()))];
+        }
+        let error = |path: &Path, reason: String| InputError::Path {
+            key: self.key,
+            path: path.to_owned(),
+            reason,
+        };
+        let listing = match std::fs::read_dir(&entry.path) {
+            Ok(listing) => listing,
+            Err(reason) => return vec![Err(error(&entry.path, reason.to_string()))],
+        };
+        let mut names: Vec<_> = listing
+            .flatten()
+            .map(|it| it.file_name().to_string_lossy().into_owned())
+            .collect();
+        names.retain(|name| !name.starts_with('.'));
+        names.sort();
+        let files = names.iter().map(|name| {
+            let path = entry.path.join(name);
+            match name.parse() {
+                Ok(fleet) => Ok((fleet, path)),
+                Err(reason) => Err(error(
+                    &path,
+                    format!("the file must be named after its fleet: {reason}"),
+                )),
+            }
+        });
+        files.collect()
+    }
+
+    fn add_file(
+        &self,
+        secrets: &mut FleetSecrets,
+        fleet: &FleetName,
+        path: &Path,
+    ) -> Result<(), InputError> {
+        let file = read_secret(path).map_err(|source| InputError::File {
+            key: self.key,
+            source,
+        })?;
+        let origin = format!("{} {}", self.key, path.display());
+        let added = secret_words(&file.text).into_iter();
+        let added: Vec<_> = added
+            .map(|secret| self.add(secrets, fleet.clone(), &secret, &origin))
+            .collect();
+        added.into_iter().collect()
+    }
+
+    fn add(
+        &self,
+        secrets: &mut FleetSecrets,
+        fleet: FleetName,
+        secret: &str,
+        origin: &str,
+    ) -> Result<(), InputError> {
+        require_length(secret, origin)?;
+        match secrets.iter().find(|it| it.1.as_str() == secret) {
+            None => secrets.push((fleet, Zeroizing::new(secret.to_owned()))),
+            Some((first, _)) if *first == fleet => {}
+            Some((first, _)) => {
+                return Err(InputError::Shared {
+                    key: self.key,
+                    first: first.clone(),
+                    second: fleet,
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// `[FLEET=]SECRET`. Base64 ends in `=`, so the text before one is a fleet only if more follows.
+fn split_fleet(word: &str) -> (FleetName, &str) {
+    let named = word
+        .split_once('=')
+        .filter(|(_, secret)| !secret.trim_matches('=').is_empty());
+    let named = named.and_then(|(fleet, secret)| Some((fleet.parse().ok()?, secret)));
+    named.unwrap_or_else(|| (FleetName::default_fleet(), word))
+}
+
+fn admin_token(
+    settings: &Settings,
+    environment: Environment<'_>,
+) -> Result<Option<Digest>, InputError> {
+    const VARIABLE: &str = "KRAKEND_CM_ADMIN_TOKEN";
+    let key = "admin_token_file";
+    let (text, origin) = match (environment(VARIABLE), &settings.admin_token_file) {
+        (Some(value), _) => (Zeroizing::new(value), VARIABLE.to_owned()),
+        (None, Some(path)) => {
+            let file = read_secret(path).map_err(|source| InputError::File { key, source })?;
+            (file.text, format!("{key} {}", path.display()))
+        }
+        (None, None) => return Ok(None),
+    };
+    let token = one_word(&text);
+    require_length(&token, &origin)?;
+    Ok(Some(sha256(&token)))
+}
+
+fn license(
+    settings: &Settings,
+    environment: Environment<'_>,
+) -> Result<Option<String>, InputError> {
+    let text = match (environment("KRAKEND_CM_LICENSE"), &settings.license_file) {
+        (Some(value), _) => value,
+        (None, Some(path)) => {
+            krakend_settings::read_text(path).map_err(|error| InputError::Path {
+                key: "license_file",
+                path: path.clone(),
+                reason: error.to_string(),
+            })?
+        }
+        (None, None) => return Ok(None),
+    };
+    Ok(Some(one_word(&text).to_string()).filter(|it| !it.is_empty()))
+}
+
+fn require_length(secret: &str, origin: &str) -> Result<(), InputError> {
+    match secret.chars().count() {
+        length @ ..MIN_SECRET_CHARS => Err(InputError::Short {
+            origin: origin.to_owned(),
+            source: ShortSecretError(length),
+        }),
+        _ => Ok(()),
+    }
+}
+
+fn sha256(token: &str) -> Digest {
+    Digest(Sha256::digest(token.as_bytes()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+    use crate::settings::Partial;
+
+    fn read(join_secret_file: String, variables: &[(&str, String)]) -> Inputs {
+        let flags = Partial {
+            join_secret_file: Some(vec![join_secret_file]),
+            ..Partial::default()
+        };
+        let settings = Settings::load(flags, [], None).expect("settings");
+        Inputs::read(&settings, &|name| {
+            Some(variables.iter().find(|it| it.0 == name)?.1.clone())
+        })
+    }
+
+    fn fleets(inputs: &Inputs) -> Vec<&str> {
+        inputs.join_secrets.iter().map(|it| it.0.as_str()).collect()
+    }
+
+    #[test]
+    fn secrets_come_from_variables_files_and_a_mounted_directory() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let secret = |letter: &str| letter.repeat(40);
+        for (name, text) in [
+            (
+                "edge",
+                format!(
+                    "\u{feff}# new, then old\r\n{}\r\n{}\r\n",
+                    secret("a"),
+                    secret("b")
+                ),
+            ),
+            ("..data", String::new()),
+        ] {
+            let path = dir.path().join(name);
+            std::fs::write(&path, text).expect("written");
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600)).expect("set");
+        }
+        let variable = [(
+            "KRAKEND_CM_JOIN_SECRET",
+            format!("{}==,shop={}", secret("c"), secret("d")),
+        )];
+        let inputs = read(dir.path().display().to_string(), &variable);
+        assert!(inputs.errors.is_empty(), "{:?}", inputs.errors);
+        assert_eq!(fleets(&inputs), ["default", "shop", "edge", "edge"]);
+
+        let file = dir.path().join("edge");
+        let shared = read(format!("one={0},two={0}", file.display()), &[]);
+        assert_eq!(fleets(&shared), ["one", "one"]);
+        assert!(matches!(shared.errors[..], [InputError::Shared { .. }]));
+    }
+
+    #[test]
+    fn a_short_secret_and_a_missing_file_are_named_without_a_part_of_the_secret() {
+        let short = |name| (name, "hunter2".to_owned());
+        let inputs = read(
+            "/nonexistent/secret".into(),
+            &[
+                short("KRAKEND_CM_JOIN_SECRET"),
+                short("KRAKEND_CM_ADMIN_TOKEN"),
+            ],
+        );
+        assert!(inputs.join_secrets.is_empty() && inputs.admin_token.is_none());
+        let errors: Vec<_> = inputs.errors.iter().map(ToString::to_string).collect();
+        assert_eq!(errors.len(), 3);
+        for (error, names) in errors.iter().zip([
+            "KRAKEND_CM_JOIN_SECRET",
+            "/nonexistent/secret",
+            "KRAKEND_CM_ADMIN_TOKEN",
+        ]) {
+            assert!(
+                error.contains(names) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Sets a group up from files and variables, so that it needs no command after its start: join secrets with their fleets, tokens
+//! and a licence. The files are read again every few seconds, because Kubernetes replaces mounted Secrets in a running pod.
+
+mod inputs;
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, PoisonError, RwLock},
+    time::{Duration, Instant},
+};
+
+use krakend_domain::{ClusterState, Command, LicenseRecord, Role, TokenRecord, TokenScope};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::{
+    exit::WrongSettings,
+    licensing::{self, Licensing},
+    propose::propose,
+    settings::Settings,
+};
+pub use inputs::Inputs;
+
+const STEP_INTERVAL: Duration = Duration::from_millis(250);
+const READ_INTERVAL: Duration = Duration::from_secs(2);
+/// A licence may be refused only because another manager could not be asked, or because it is not valid yet.
+const LICENSE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The `created_by` of the tokens that are managed here.
+const TOKEN_AUTHOR: &str = "fleet_token_file";
+
+/// The inputs as they were last read.
+pub struct Provision {
+    settings: Arc<Settings>,
+    inputs: RwLock<Arc<Inputs>>,
+}
+
+impl Provision {
+    /// # Errors
+    /// An input cannot be used.
+    pub fn open(settings: Arc<Settings>) -> Result<Self, WrongSettings> {
+        let inputs = Inputs::from_process(&settings);
+        if let Some(error) = inputs.errors.first() {
+            return Err(WrongSettings(error.to_string()));
+        }
+        Ok(Self {
+            settings,
+            inputs: RwLock::new(Arc::new(inputs)),
+        })
+    }
+
+    pub fn inputs(&self) -> Arc<Inputs> {
+        self.inputs
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// Logs each error when it first appears.
+    async fn reload(&self) {
+        let settings = self.settings.clone();
+        let Ok(inputs) = tokio::task::spawn_blocking(move || Inputs::from_process(&settings)).await
+        else {
+            return;
+        };
+        let known: BTreeSet<_> = self
+            .inputs()
+            .errors
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        for error in inputs
+            .errors
+            .iter()
+            .filter(|it| !known.contains(&it.to_string()))
+        {
+            tracing::error!("{error}");
+        }
+        *self.inputs.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(inputs);
+    }
+}
+
+/// Runs until the manager stops. Only the leader proposes.
+pub async fn run(
+    provision: Arc<Provision>,
+    licensing: Arc<Licensing>,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let group = &licensing.group;
+    let mut read_at = Instant::now();
+    let mut tried_license: Option<(String, Instant)> = None;
+    while stop
+        .run_until_cancelled(tokio::time::sleep(STEP_INTERVAL))
+        .await
+        .is_some()
+    {
+        if read_at.elapsed() >= READ_INTERVAL {
+            provision.reload().await;
+            read_at = Instant::now();
+        }
+        let view = group.stale();
+        if view.leader != Some(group.identity().manager_id) || view.state.is_forming() {
+            continue;
+        }
+        let inputs = provision.inputs();
+        for command in plan(&view.state, &inputs) {
+            if let Err(error) = propose(group, command).await {
+                tracing::debug!("a fleet or token of the settings is not in place yet: {error}");
+                break;
+            }
+        }
+        let installed = view.state.license().map(|it| &it.token);
+        if let Some(license) = inputs.license.as_ref().filter(|it| Some(*it) != installed)
+            && tried_license.as_ref().is_none_or(|(tried, at)| {
+                tried != license || at.elapsed() >= LICENSE_RETRY_INTERVAL
+            })
+        {
+            tried_license = Some((license.clone(), Instant::now()));
+            if let Err(error) = install_license(&licensing, license).await {
+                tracing::error!("the licence of `license_file` is not installed: {error}");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Creates the missing fleets and tokens, and revokes a fleet's tokens that its file no longer has.
+fn plan(state: &ClusterState, inputs: &Inputs) -> Vec<Command> {
+    let with_secret = inputs.join_secrets.iter().map(|it| &it.0);
+    let fleets: BTreeSet<_> = with_secret
+        .chain(inputs.fleet_tokens.iter().map(|it| &it.0))
+        .collect();
+    let missing = fleets.into_iter().filter(|it| state.fleet(it).is_none());
+    let mut commands: Vec<_> = missing
+        .map(|name| Command::CreateFleet {
+            name: name.clone(),
+            by: "settings".into(),
+        })
+        .collect();
+    for (fleet, sha256) in &inputs.fleet_tokens {
+        if state.tokens().all(|it| it.sha256 != *sha256) {
+            commands.push(Command::CreateScopedToken {
+                record: TokenRecord {
+                    id: Uuid::new_v4(),
+                    name: format!("fleet-{fleet}"),
+                    role: Role::Operator,
+                    sha256: *sha256,
+                    created_by: TOKEN_AUTHOR.into(),
+                    expires_ms: None,
+                },
+                scope: TokenScope {
+                    fleets: vec![fleet.clone()],
+                    ..TokenScope::default()
+                },
+            });
+        }
+    }
+    let is_replaced = |token: &&TokenRecord| {
+        let bound = state.token_scope(token.id).map_or(&[][..], |it| &it.fleets);
+        let mut of_its_fleet = inputs
+            .fleet_tokens
+            .iter()
+            .filter(|it| bound.contains(&it.0))
+            .peekable();
+        token.created_by == TOKEN_AUTHOR
+            && of_its_fleet.peek().is_some()
+            && of_its_fleet.all(|it| it.1 != token.sha256)
+    };
+    let replaced = state
+        .tokens()
+        .filter(|_| !inputs.fleet_tokens.is_empty())
+        .filter(is_replaced);
+    commands.extend(replaced.map(|token| Command::RevokeToken {
+        id: token.id,
+        by: TOKEN_AUTHOR.into(),
+    }));
+    commands
+}
+
+/// A renewal that an operator installed by hand is not replaced by the older file.
+async fn install_license(licensing: &Licensing, token: &str) -> anyhow::Result<()> {
+    const AUTHOR: &str = "license_file";
+    let judged = licensing::judge(licensing, token).await;
+    let claims = judged
+        .map_err(|refusal| anyhow::anyhow!(refusal.text))?
+        .license
+        .claims;
+    let installed = licensing.group.look(|state| state.license().cloned());
+    if installed
+        .is_some_and(|it| it.installed_by != AUTHOR && it.claims.expires_ms >= claims.expires_ms)
+    {
+        return Ok(());
+    }
+    let record = LicenseRecord {
+        claims,
+        token: token.into(),
+        installed_by: AUTHOR.into(),
+        installed_ms: 0,
+    };
+    propose(&licensing.group, Command::InstallLicense(record)).await?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{Digest, FleetName, GatewayKind};
+
+    use super::*;
+    use crate::tested::Group;
+
+    #[test]
+    fn a_fleet_and_its_token_are_created_once_and_a_replaced_token_is_revoked() {
+        let mut group = Group::begun(GatewayKind::Embedded);
+        let edge: FleetName = "edge".parse().expect("a name");
+        for (values, steps) in [(&[1][..], 2), (&[1], 0), (&[2, 1], 1), (&[2], 1)] {
+            let inputs = Inputs {
+                fleet_tokens: values
+                    .iter()
+                    .map(|it| (edge.clone(), Digest([*it; 32])))
+                    .collect(),
+                ..Inputs::default()
+            };
+            let commands = plan(&group.state, &inputs);
+            assert_eq!(commands.len(), steps, "{values:?}");
+            for command in commands {
+                group.apply(command);
+            }
+        }
+        let token = |value| {
+            group
+                .state
+                .authenticate(&Digest([value; 32]), 0)
+                .map(|it| it.0.id)
+        };
+        assert_eq!(token(1), None);
+        let scope = token(2).and_then(|id| group.state.token_scope(id));
+        assert_eq!(scope.map(|it| &it.fleets[..]), Some(&[edge][..]));
+    }
+}
