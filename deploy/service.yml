@@ -16,6 +16,13 @@ seed: 192.168.1.100:7000
 # belongs into this file; KRAKEND_NODE_JOIN_TOKEN may hold it instead.
 #join_token_file: /etc/krakend/join-token
 
+# In place of a token: the fleet's join secret, which the managers have in their own `join_secret_file`. It has no expiry and no
+# use count. KRAKEND_NODE_JOIN_SECRET may hold it instead.
+#join_secret_file: /etc/krakend/join-secret
+
+# For pods and other machines that do not come back: the node frees its seat when it stops, and soon leaves the lists.
+#ephemeral: false
+
 # Identity, lease, last good configuration, waiting statistics. It must survive a reboot, and belongs to one machine: a
 # copy on another one is noticed, and does not get the original's seat.
 #data_dir: /var/lib/krakend-node
@@ -52,6 +59,10 @@ seed: 192.168.1.100:7000
 # A configuration to serve until the fleet has a version; alone, the one to serve. JSON, YAML, TOML, or with FC_ENABLE a template.
 #config: /etc/krakend/krakend.json
 
+# An ephemeral node serves `config` only after a manager has said that the fleet has no version, because a file in an image may be
+# outdated. With this it serves the file from its start.
+#config_fallback: false
+
 # /livez, /readyz, /metrics (Prometheus), /v1/status and /v1/members. They change nothing and ask for no token: keep them
 # on loopback, or let a firewall decide who may read them. `krakend-node status` and `members` ask here.
 #api_listen: 127.0.0.1:7080
@@ -62,6 +73,10 @@ seed: 192.168.1.100:7000
 
 # Seconds from one statistics sample to the next. Must divide a minute.
 #sample_period_s: 10
+
+# Seconds for which the node reports not ready after SIGTERM, keeps serving, and asks clients to reconnect. Balancers and
+# Kubernetes need some to stop sending new connections.
+#shutdown_delay_s: 0
 
 # Seconds that open requests have to end when the node stops. systemd's TimeoutStopSec must be at least 30 s longer.
 #shutdown_grace_s: 30

@@ -1,6 +1,7 @@
 //! Carries orders out, one at a time, whatever becomes of the session that brought them.
 
 pub mod download;
+mod local;
 mod prepare;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,6 +44,8 @@ pub struct Applier {
     prepared: Mutex<Option<Prepared>>,
     /// Grows when work on an order begins and when it ends: odd while it lasts.
     turn: AtomicU64,
+    /// Becomes true when a manager says that the fleet has no version.
+    fleet_is_empty: watch::Sender<bool>,
     /// Why the engine of the newest order is not followed, as it was told.
     unfollowed: Mutex<Option<String>>,
 }
@@ -98,6 +101,7 @@ impl Applier {
             changing: tokio::sync::Mutex::new(()),
             prepared: Mutex::new(None),
             turn: AtomicU64::new(0),
+            fleet_is_empty: watch::Sender::new(false),
             unfollowed: Mutex::new(None),
         })
     }
@@ -215,6 +219,7 @@ impl Applier {
             self.standing().seen = order.at;
         }
         let Some(wanted) = &order.version else {
+            self.fleet_is_empty.send_replace(true);
             return Ok(());
         };
         match decision {
@@ -325,6 +330,8 @@ impl Applier {
     ) -> Result<Applied, ApplyError> {
         let _alone = self.changing.lock().await;
         let ready = self.bundles.ready(document)?;
+        let engine = other.unwrap_or_else(|| self.runtime.kind().engine());
+        self.runtime.check_files(engine, ready.document())?;
         let applied = match other {
             Some(engine) => self.runtime.change_engine(engine, ready.document()).await?,
             None => {

@@ -1,15 +1,16 @@
-//! Exchanging a join token for an identity.
+//! Exchanging a join token or a join secret for an identity.
 
 use std::error::Error as _;
 use std::time::Duration;
 
 use krakend_domain::NodeId;
-use krakend_proto::join::JoinToken;
+use krakend_proto::join::{DiscoverError, discover};
 use krakend_proto::node::{EnrollRequest, EnrollResponse};
 use krakend_proto::{FieldError, uuid_from};
 use rcgen::{CertificateParams, KeyPair};
 use zeroize::Zeroizing;
 
+use crate::join_token::Credential;
 use crate::store::{Enrolled, GossipKeys, Store, StoreError, new_key_file};
 use crate::trust::{ConnectError, TlsError, connect, enrolment_tls};
 
@@ -20,6 +21,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 pub enum EnrollError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Discover(#[from] DiscoverError),
     #[error(transparent)]
     Trust(#[from] TlsError),
     #[error(transparent)]
@@ -39,21 +42,32 @@ pub enum EnrollError {
 /// Enrols with one manager and stores what it gives. `wanted`: an id that this node had.
 pub async fn enroll(
     store: &Store,
-    token: &JoinToken,
+    credential: &Credential,
     address: &str,
     wanted: Option<NodeId>,
 ) -> Result<Enrolled, EnrollError> {
-    let tls = enrolment_tls(token.ca_sha256)?;
-    let mut connection = connect(address, tls).await?;
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-    let request = CertificateParams::default().serialize_request(&key)?;
-    let request = EnrollRequest {
-        token_id: token.id.as_bytes().to_vec().into(),
-        token_secret: token.secret.to_vec().into(),
-        csr_pem: request.pem()?,
+    let mut request = EnrollRequest {
+        csr_pem: CertificateParams::default()
+            .serialize_request(&key)?
+            .pem()?,
         wanted_node_id: wanted.map_or_else(Default::default, |id| id.0.as_bytes().to_vec().into()),
-        nonce: store.enrolment_nonce()?.to_vec().into(),
+        ..EnrollRequest::default()
     };
+    let ca_sha256 = match credential {
+        Credential::Token(token) => {
+            request.token_id = token.id.as_bytes().to_vec().into();
+            request.token_secret = token.secret.to_vec().into();
+            request.nonce = store.enrolment_nonce()?.to_vec().into();
+            token.ca_sha256
+        }
+        Credential::Secrets(secrets) => {
+            let manager = discover(address, secrets).await?;
+            request.join_secret_proof = manager.secret.prove(&request.csr_pem).into();
+            manager.ca_sha256
+        }
+    };
+    let mut connection = connect(address, enrolment_tls(ca_sha256)?).await?;
     let answer = tokio::time::timeout(ANSWER_WITHIN, connection.client.enroll(request))
         .await
         .map_err(|_| EnrollError::Silent(address.into()))?

@@ -17,8 +17,12 @@ use crate::conceal;
 pub(crate) use substitutions::Substitutions;
 
 /// The programs' own credentials, which no configuration may read.
-pub(crate) const CREDENTIALS: [&str; 3] = [
+pub(crate) const CREDENTIALS: [&str; 7] = [
     "KRAKEND_NODE_JOIN_TOKEN",
+    "KRAKEND_NODE_JOIN_SECRET",
+    "KRAKEND_CM_JOIN_SECRET",
+    "KRAKEND_CM_ADMIN_TOKEN",
+    "KRAKEND_CM_FLEET_TOKEN",
     "KRAKEND_CM_TOKEN",
     "KRAKEND_CM_SECRET",
 ];

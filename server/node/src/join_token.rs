@@ -1,7 +1,7 @@
-//! The text that buys a node its certificate.
+//! The credential with which a node enrols: a join token, or its fleet's join secret.
 
-use krakend_proto::join::{JoinRole, JoinToken};
-use krakend_settings::{SecretError, one_word, read_token};
+use krakend_proto::join::{JoinRole, JoinSecret, JoinToken, ShortSecretError};
+use krakend_settings::{SecretError, one_word, read_secret, read_token, secret_words};
 
 use crate::disk;
 use crate::settings::Settings;
@@ -9,7 +9,24 @@ use crate::settings::Settings;
 const ADVICE: &str =
     "create one with `krakend-cluster-manager token create-join > /etc/krakend/join-token`";
 
-/// Why there is no usable token.
+/// It has no `Debug`, because it holds secrets.
+pub enum Credential {
+    Token(JoinToken),
+    /// Several during a rotation.
+    Secrets(Vec<JoinSecret>),
+}
+
+impl Credential {
+    /// The managers that it names.
+    pub fn managers(&self) -> &[String] {
+        match self {
+            Self::Token(token) => &token.managers,
+            Self::Secrets(_) => &[],
+        }
+    }
+}
+
+/// Why there is no usable credential.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinTokenError {
     #[error("the join token {0}; {ADVICE}")]
@@ -20,10 +37,42 @@ pub enum JoinTokenError {
     Malformed(&'static str),
     #[error("the join token is for a manager, not for a node; {ADVICE}")]
     ForManager,
+    #[error("the join secret {0}")]
+    SecretFile(SecretError),
+    #[error("the join secret cannot be used: {0}")]
+    ShortSecret(#[from] ShortSecretError),
 }
 
-/// From the environment, else from the token's file.
-pub fn find(settings: &Settings) -> Result<JoinToken, JoinTokenError> {
+/// Whether a credential was given at all. A node that has enrolled needs none.
+pub fn is_given(settings: &Settings) -> bool {
+    settings.join_secret.is_some()
+        || settings.join_secret_file.is_some()
+        || settings.join_token.is_some()
+        || krakend_settings::exists(&settings.join_token_file)
+}
+
+/// A join secret wins over a token, and the environment over a file.
+pub fn find(settings: &Settings) -> Result<Credential, JoinTokenError> {
+    let text = match (&settings.join_secret, &settings.join_secret_file) {
+        (Some(text), _) => text.clone(),
+        (None, Some(path)) => {
+            disk::aside(|| read_secret(path))
+                .map_err(JoinTokenError::SecretFile)?
+                .text
+        }
+        (None, None) => return find_token(settings).map(Credential::Token),
+    };
+    let secrets = secret_words(&text)
+        .into_iter()
+        .map(|it| JoinSecret::new(&it));
+    let secrets: Vec<_> = secrets.collect::<Result<_, _>>()?;
+    if secrets.is_empty() {
+        return Err(ShortSecretError(0).into());
+    }
+    Ok(Credential::Secrets(secrets))
+}
+
+fn find_token(settings: &Settings) -> Result<JoinToken, JoinTokenError> {
     if let Some(text) = &settings.join_token {
         return parse(text);
     }

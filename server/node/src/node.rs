@@ -1,16 +1,19 @@
 //! The parts of a running node put together, and their end in order.
 
+mod local;
 mod reload;
+mod signals;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use reload::renew_certificates;
+pub(crate) use signals::{Signals, shutdown_delay};
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::api;
@@ -23,7 +26,6 @@ use crate::desk::{self, Desk};
 use crate::disk;
 use crate::lease::LeaseKeeper;
 use crate::listen::address_of;
-use crate::local_config::{LoadError, LocalFile};
 use crate::notify::Notifier;
 use crate::runtime::{self, Moves, Overrides, Runtime, RuntimeOptions};
 use crate::session::{Farewell, Follower, Phase};
@@ -31,6 +33,7 @@ use crate::settings::Settings;
 use crate::statistics::{Sampler, Spool, Totals};
 use crate::status::StatusBoard;
 use crate::store::{Identity, Store};
+use local::{local_file, serve_local};
 use reload::Reload;
 
 /// How long a start waits for a disk that takes no writes. Then the gateway serves: for that the disk is read only.
@@ -44,8 +47,6 @@ const FOLLOWER_WITHIN: Duration = Duration::from_secs(8);
 const GOSSIP_LEAVE_WITHIN: Duration = Duration::from_secs(1);
 /// For the answer to `krakend-node leave` to be written.
 const ANSWER_WITHIN: Duration = Duration::from_millis(200);
-/// Signals closer together are one stop.
-const SAME_STOP: Duration = Duration::from_secs(1);
 /// How often the line for `systemctl status` is looked at.
 const STATUS_EVERY: Duration = Duration::from_secs(5);
 
@@ -72,7 +73,11 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     let local = local_file(&settings)?;
     let local_config = local.as_ref().and_then(|file| file.current());
     let local_document = local_config.as_ref().map(|it| it.document.as_slice());
-    let bundles = Bundles::new(&settings, Overrides::from_environment()?);
+    let mut overrides = Overrides::from_environment()?;
+    if settings.opens_debug_endpoint {
+        overrides.open_debug_endpoint();
+    }
+    let bundles = Bundles::new(&settings, overrides);
     let runtime = start_gateway(&settings, (&store, &bundles), local_document).await?;
     let applier = Arc::new(Applier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(Totals::default());
@@ -108,7 +113,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         local
             .iter()
             .for_each(|file| file.log_warnings(runtime.as_ref()));
-        serve_local(runtime.as_ref(), local_document, &settings).await?;
+        serve_local(runtime.as_ref(), &applier, local_document, &settings).await?;
     }
     let session = watch::Sender::new(());
     let again = session.subscribe();
@@ -164,7 +169,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         phase: phases,
         again,
         said_goodbye: Default::default(),
-        desk,
+        desk: desk.clone(),
         said: Default::default(),
         time: Default::default(),
     };
@@ -203,15 +208,22 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         Some(request) = leaves.recv() => ("leave", Some(request)),
     };
     notifier.stopping();
-    tracing::info!(
-        "{name}: stopping; open requests have {:?} to finish",
-        settings.shutdown_grace
-    );
     tokio::spawn(async move {
         signals.again().await;
         tracing::warn!("a second signal: stopping immediately");
         std::process::exit(1);
     });
+    if runtime.is_ready()
+        && let Some(delay) = shutdown_delay(name, settings.shutdown_delay)
+    {
+        desk.drain_for_shutdown();
+        tokio::time::sleep(delay).await;
+    }
+    tracing::info!(
+        "{name}: stopping; open requests have {:?} to finish",
+        settings.shutdown_grace
+    );
+    let for_good = request.is_some() || settings.ephemeral;
     // The gateway first: only then its counters are final.
     runtime.shutdown(settings.shutdown_grace).await;
     applying.abort();
@@ -225,7 +237,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     }
     phase.send_replace(Phase::Leaving {
         until: Instant::now() + GOODBYE_WITHIN,
-        for_good: request.is_some(),
+        for_good,
     });
     let farewell = tokio::time::timeout(FOLLOWER_WITHIN, following).await;
     let farewell = match farewell {
@@ -234,12 +246,12 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     };
     // Whether or not a leader has heard it: members need not find out by themselves, and without a leader this is
     // how the next one hears of it.
-    let told = match (board.gossip(), &request) {
-        (Some(gossip), Some(_)) => gossip.leave_for_good(GOSSIP_LEAVE_WITHIN).await,
-        (Some(gossip), None) => gossip.leave(GOSSIP_LEAVE_WITHIN).await,
-        (None, _) => false,
+    let told = match board.gossip() {
+        Some(gossip) if for_good => gossip.leave_for_good(GOSSIP_LEAVE_WITHIN).await,
+        Some(gossip) => gossip.leave(GOSSIP_LEAVE_WITHIN).await,
+        None => false,
     };
-    let outcome = outcome(farewell, told, request.is_some());
+    let outcome = outcome(farewell, told, for_good);
     tracing::info!("{outcome}");
     telling.abort();
     if let Some(request) = request {
@@ -320,25 +332,6 @@ async fn tell_systemd(notifier: Arc<Notifier>, board: Arc<StatusBoard>) {
     }
 }
 
-/// A node that has managers starts without a file that it cannot render or convert, because it may have a version to serve.
-fn local_file(settings: &Settings) -> anyhow::Result<Option<Arc<LocalFile>>> {
-    let Some(path) = &settings.config else {
-        return Ok(None);
-    };
-    let file = LocalFile::new(path.clone(), settings.krakend_bin.clone());
-    if let Err(error) = file.load() {
-        let message = format!(
-            "the configuration {} cannot be read: {error}",
-            path.display()
-        );
-        if settings.seeds.is_empty() || matches!(error, LoadError::Read(_)) {
-            anyhow::bail!(message);
-        }
-        tracing::error!("{message}");
-    }
-    Ok(Some(Arc::new(file)))
-}
-
 async fn start_gateway(
     settings: &Settings,
     (store, bundles): (&Store, &Bundles),
@@ -370,57 +363,4 @@ async fn start_gateway(
         options.moves = Moves::Everything;
     }
     Ok(runtime::start(options).await?)
-}
-
-async fn serve_local(
-    runtime: &dyn Runtime,
-    local: Option<&[u8]>,
-    settings: &Settings,
-) -> anyhow::Result<()> {
-    let Some(document) = local else {
-        tracing::warn!(
-            "there is no configuration yet: the gateway answers 503 until the fleet has a version that this node can serve"
-        );
-        return Ok(());
-    };
-    match runtime.apply(document).await {
-        Ok(_) => tracing::info!("serving the local configuration"),
-        // Alone, nothing would ever change that.
-        Err(error) if settings.seeds.is_empty() => return Err(error.into()),
-        Err(error) => tracing::error!("cannot start the local configuration: {error}"),
-    }
-    Ok(())
-}
-
-/// SIGTERM and SIGINT.
-pub struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Signals {
-    pub fn new() -> anyhow::Result<Self> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
-    }
-
-    pub async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-        }
-    }
-
-    /// The next one that somebody means: a single stop may come twice, to the process and to its group.
-    pub async fn again(&mut self) -> &'static str {
-        let first = Instant::now();
-        loop {
-            let name = self.next().await;
-            if first.elapsed() >= SAME_STOP {
-                return name;
-            }
-        }
-    }
 }

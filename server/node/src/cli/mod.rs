@@ -226,11 +226,8 @@ fn check_settings(flags: Partial, file: Option<PathBuf>) -> ExitCode {
     {
         wrong.push(format!("config {}: {error}", path.display()));
     }
-    // Whoever has enrolled needs no token any more.
-    let has_token =
-        settings.join_token.is_some() || krakend_settings::exists(&settings.join_token_file);
     if !settings.seeds.is_empty()
-        && has_token
+        && join_token::is_given(&settings)
         && let Err(error) = join_token::find(&settings)
     {
         wrong.push(error.to_string());
@@ -242,10 +239,13 @@ fn check_settings(flags: Partial, file: Option<PathBuf>) -> ExitCode {
 }
 
 async fn serve(flags: Partial, file: Option<PathBuf>) -> ExitCode {
-    let settings = match load(flags, file) {
-        Ok(settings) => settings,
-        Err(reasons) => return refuse(&reasons),
-    };
+    match load(flags, file) {
+        Ok(settings) => run_node(settings).await,
+        Err(reasons) => refuse(&reasons),
+    }
+}
+
+async fn run_node(settings: Settings) -> ExitCode {
     log::init(settings.log_format, &settings.log_level);
     for warning in &settings.warnings {
         tracing::warn!("{warning}");

@@ -1,4 +1,4 @@
-//! `run`: one gateway from a file, with KrakenD's flags, messages and exit codes.
+//! `run`: one gateway from a file, with KrakenD's flags, messages and exit codes. With `KRAKEND_NODE_SEED` it is a fleet's node.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -11,13 +11,13 @@ use krakend_gateway::{Strictness, parse};
 use krakend_log::{hidden, tell};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{KRAKEND_USAGE, fail};
+use super::{KRAKEND_USAGE, fail, load, refuse, run_node};
 use crate::listen::address_of;
 use crate::local_config::{LocalFile, naming};
 use crate::log::{self, LogFormat};
-use crate::node::Signals;
+use crate::node::{Signals, shutdown_delay};
 use crate::runtime::{self, ApplyError, Moves, Overrides, RuntimeOptions};
-use crate::settings::GatewayChoice;
+use crate::settings::{GatewayChoice, Partial};
 
 const GRACE: Duration = Duration::from_secs(30);
 
@@ -42,10 +42,21 @@ pub struct Arguments {
     /// The KrakenD program, where it is not on the PATH
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_KRAKEND_BIN")]
     krakend_bin: Option<PathBuf>,
+    /// Seconds for which the gateway fails its health check and keeps serving after SIGTERM
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        env = "KRAKEND_NODE_SHUTDOWN_DELAY_S",
+        default_value_t = 0
+    )]
+    shutdown_delay_s: u64,
 }
 
 /// One gateway from a file, until a signal ends it.
 pub async fn run(arguments: Arguments) -> ExitCode {
+    if std::env::var("KRAKEND_NODE_SEED").is_ok_and(|it| !it.trim().is_empty()) {
+        return join_fleet(arguments).await;
+    }
     let Some(path) = &arguments.config else {
         // KrakenD ends with 0 here.
         tell!(
@@ -92,6 +103,30 @@ pub async fn run(arguments: Arguments) -> ExitCode {
     }
 }
 
+/// The file becomes the node's `config`, so that an image keeps its command when it joins a fleet.
+async fn join_fleet(arguments: Arguments) -> ExitCode {
+    let flags = Partial {
+        config: arguments.config,
+        gateway: Some(arguments.gateway),
+        krakend_bin: arguments.krakend_bin,
+        shutdown_delay_s: Some(arguments.shutdown_delay_s).filter(|it| *it > 0),
+        log_level: (arguments.debug > 0).then(|| "debug".into()),
+        ..Partial::default()
+    };
+    let file = std::env::var_os("KRAKEND_NODE_SETTINGS").filter(|it| !it.is_empty());
+    let mut settings = match load(flags, file.map(PathBuf::from)) {
+        Ok(settings) => settings,
+        Err(reasons) => return refuse(&reasons),
+    };
+    settings.opens_debug_endpoint = arguments.debug > 0;
+    if let Some(port) = arguments.port.filter(|port| *port != 0) {
+        let overrides = Overrides::from_environment().unwrap_or_default();
+        let usual = || address_of(Some(&overrides.apply(b"{}")));
+        settings.listen.get_or_insert_with(usual).set_port(port);
+    }
+    run_node(settings).await
+}
+
 enum Ended {
     AsAsked,
     /// KrakenD's own words about the file.
@@ -123,7 +158,7 @@ async fn serve(
     if let Some(port) = port {
         listen.set_port(port);
     }
-    let work_dir = WorkDir::make()?;
+    let work_dir = WorkDir::make(arguments.gateway)?;
     let kind = arguments.gateway.with(arguments.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, work_dir.0.clone());
     options.krakend_path.clone_from(&arguments.krakend_bin);
@@ -156,9 +191,16 @@ async fn serve(
         name = signals.next() => name,
         never = reloading => never,
     };
-    tracing::info!("{name}: ending");
+    let stopping = async {
+        if let Some(delay) = shutdown_delay(name, Duration::from_secs(arguments.shutdown_delay_s)) {
+            gateway.set_draining(true);
+            tokio::time::sleep(delay).await;
+        }
+        tracing::info!("{name}: ending");
+        gateway.shutdown(GRACE).await;
+    };
     tokio::select! {
-        () = gateway.shutdown(GRACE) => {}
+        () = stopping => {}
         _ = signals.again() => anyhow::bail!("a second signal: stopped immediately"),
     }
     Ok(Ended::AsAsked)
@@ -168,9 +210,13 @@ async fn serve(
 struct WorkDir(PathBuf);
 
 impl WorkDir {
-    fn make() -> anyhow::Result<Self> {
+    fn make(gateway: GatewayChoice) -> anyhow::Result<Self> {
         let name = format!("krakend-node-{:016x}", rand::random::<u64>());
         let path = std::env::temp_dir().join(name);
+        // The embedded gateway has no files, and may run on a read-only root.
+        if gateway == GatewayChoice::Embedded {
+            return Ok(Self(path));
+        }
         DirBuilder::new()
             .mode(0o700)
             .create(&path)

@@ -21,6 +21,8 @@ const MAX_SEEDS: usize = 64;
 #[derive(Clone)]
 pub struct Membership {
     gossip: Gossip,
+    /// The managers' addresses from the session. A seed may be a balancer that passes no UDP.
+    managers: watch::Sender<Vec<String>>,
     /// Ends the upkeep with the last clone.
     _upkeep: Arc<DropGuard>,
 }
@@ -46,17 +48,26 @@ impl Membership {
         gossip.recall(&store.lost_members(clock::wall_ms()));
         gossip.join(&store.members());
         let stop = CancellationToken::new();
+        let (managers, learned) = watch::channel(managers.to_vec());
         let work = upkeep(
             gossip.clone(),
             locator,
             settings.seeds.clone(),
+            learned,
             store.clone(),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(work));
         Ok(Self {
             gossip,
+            managers,
             _upkeep: Arc::new(stop.drop_guard()),
         })
+    }
+
+    pub fn learn_managers(&self, managers: &[String]) {
+        if *self.managers.borrow() != managers {
+            self.managers.send_replace(managers.to_vec());
+        }
     }
 
     pub fn advertise(&self) -> SocketAddr {
@@ -74,17 +85,29 @@ impl Membership {
 
 /// Resolves the seeds anew, tells an address that has changed, and remembers who is there, so that the pool is found again
 /// when all seeds are gone.
-async fn upkeep(gossip: Gossip, locator: Locator, seeds: Vec<String>, store: Arc<Store>) {
+async fn upkeep(
+    gossip: Gossip,
+    locator: Locator,
+    seeds: Vec<String>,
+    mut learned: watch::Receiver<Vec<String>>,
+    store: Arc<Store>,
+) {
     let mut remembered = Remembered::by(&store);
     loop {
-        let managers = gossip.hint().borrow().managers.clone();
+        let mut managers = learned.borrow_and_update().clone();
+        managers.extend(gossip.hint().borrow().managers.iter().cloned());
+        managers.sort();
+        managers.dedup();
         let mut found = resolve(&[&seeds[..], &managers].concat()).await;
         found.truncate(MAX_SEEDS / 2);
         gossip.join(&found);
         if let Err(error) = remembered.write(&gossip, &store) {
             tracing::warn!("cannot save the gossip members: {error}");
         }
-        tokio::time::sleep(UPKEEP).await;
+        tokio::select! {
+            () = tokio::time::sleep(UPKEEP) => {}
+            Ok(()) = learned.changed() => {}
+        }
         locator.renew(&gossip, std::future::ready(found)).await;
     }
 }

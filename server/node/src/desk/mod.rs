@@ -6,6 +6,7 @@ mod drain;
 mod file;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use krakend_bundle::krakend::{RenderError, Template};
@@ -38,6 +39,8 @@ pub struct Desk {
     /// The configuration that the machine came with.
     local: Option<Arc<LocalFile>>,
     drain: DrainSwitch,
+    /// Once set, no manager can put the node back into traffic.
+    is_stopping: AtomicBool,
     file: watch::Sender<FileState>,
     places: Semaphore,
 }
@@ -58,6 +61,7 @@ impl Desk {
             store: store.clone(),
             local,
             drain,
+            is_stopping: AtomicBool::new(false),
             file: watch::Sender::new(FileState::default()),
             places: Semaphore::new(MAX_QUESTIONS),
         })
@@ -74,7 +78,14 @@ impl Desk {
             // It holds all the same, until the next start.
             Err(error) => tracing::error!("cannot save this node's drain state: {error}"),
         }
-        self.runtime.set_draining(self.drain.is_draining());
+        self.runtime
+            .set_draining(self.drain.is_draining() || self.is_stopping.load(Ordering::SeqCst));
+    }
+
+    /// Reports not ready and asks clients to reconnect, for the rest of this run.
+    pub fn drain_for_shutdown(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        self.runtime.set_draining(true);
     }
 
     /// Whether the gateway's file is what was written.

@@ -146,6 +146,12 @@ pub trait Runtime: Send + Sync {
     /// [`ApplyError::Refused`] with the gateway's words, or `Io` when the check could not be run.
     async fn check(&self, document: &[u8]) -> Result<(), ApplyError>;
 
+    /// Checks the files that `document` names, where `engine` would start without them and serve wrongly.
+    ///
+    /// # Errors
+    /// Names the files that are missing or broken.
+    fn check_files(&self, engine: EngineKind, document: &[u8]) -> Result<(), Refusal>;
+
     /// Tries all that could keep `engine` from serving `document` well: its check, a start that serves nobody, plugins,
     /// certificates, files and ports. Changes nothing that serves.
     ///

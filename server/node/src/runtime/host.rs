@@ -144,6 +144,16 @@ impl Runtime for Host {
         self.port.check(document)
     }
 
+    fn check_files(&self, engine: EngineKind, document: &[u8]) -> Result<(), Refusal> {
+        match engine {
+            EngineKind::Krakend => {
+                aside(|| needs::scripts(&self.options.overrides.apply(document)))
+            }
+            // It loads them when it builds its layers.
+            EngineKind::Embedded => Ok(()),
+        }
+    }
+
     async fn rehearse(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError> {
         let document = &self.options.overrides.apply(document);
         let krakend = self.reach(engine).await?;

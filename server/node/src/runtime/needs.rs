@@ -13,15 +13,28 @@ const MAX_TOLD: usize = 10;
 
 /// Refuses a configuration that names files which cannot be read. May wait for the disk.
 pub(super) fn files(document: &[u8]) -> Result<(), Refusal> {
+    readable_files(document, |_| true)
+}
+
+/// Refuses a configuration for a real KrakenD whose scripts or GraphQL queries are missing or broken. KrakenD would start,
+/// and then fail each request or let clients send the backend any operation. May wait for the disk.
+pub(super) fn scripts(document: &[u8]) -> Result<(), Refusal> {
+    readable_files(document, |key| matches!(key, "sources" | "query_path"))?;
+    valid_files(document)
+}
+
+fn readable_files(document: &[u8], is_required: fn(&str) -> bool) -> Result<(), Refusal> {
     let mut named = BTreeSet::new();
     let mut root = serde_json::from_slice(document).unwrap_or_default();
     for_each_file(&mut root, &mut |file, key| {
-        named.insert((file.clone(), key.to_owned()));
+        if is_required(key) {
+            named.insert((file.clone(), key.to_owned()));
+        }
     });
     let unreadable = named.iter().filter_map(|(file, key)| {
         let error = std::fs::File::open(file).err()?;
         Some(format!(
-            "cannot read {file}, which `{key}` names: {error}; put it on this node, or correct the path"
+            "cannot read {file}, which `{key}` names: {error}; put it on this node, publish the directory that has it, or correct the path"
         ))
     });
     refuse(unreadable.collect())

@@ -173,6 +173,8 @@ impl Exchange<'_> {
             checks_documents: true,
             labels: follower.settings.labels.clone().into_iter().collect(),
             prepares: true,
+            ephemeral: follower.settings.ephemeral,
+            takes_serving: true,
             capabilities: Capability::ALL.map(|it| it.name().to_owned()).into(),
             overrides: overrides.into_iter().collect(),
         }
@@ -181,9 +183,9 @@ impl Exchange<'_> {
     fn handle(&mut self, message: In, state: &mut State) -> Result<(), End> {
         match message {
             In::Welcome(welcome) => self.welcome(&welcome, state),
-            // The free version gets no orders.
+            // The free version gets no orders, except for the serving version.
             In::Desired(_) if !self.follower.lease.check() => {}
-            In::Desired(desired) => match Order::from_wire(&desired) {
+            In::Desired(desired) | In::Serving(desired) => match Order::from_wire(&desired) {
                 Ok(order) => {
                     let client = self.connection.client.clone();
                     self.follower.applier.order(order, client);
@@ -259,6 +261,9 @@ impl Exchange<'_> {
         self.follower.store.is_no_copy();
         self.route.learn(&welcome.managers);
         self.follower.remember_managers(&welcome.managers);
+        if let Some(membership) = self.membership {
+            membership.learn_managers(&welcome.managers);
+        }
         let (address, term) = (self.address.to_owned(), welcome.term);
         tracing::info!("joined: the manager at {address} leads in term {term}");
         self.follower

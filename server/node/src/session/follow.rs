@@ -349,7 +349,7 @@ impl Follower {
 
     async fn try_to_enroll(&self, route: &mut Route) -> Result<Enrolled, String> {
         let token = join_token::find(&self.settings).map_err(|error| error.to_string())?;
-        route.learn(&token.managers);
+        route.learn(token.managers());
         let address = route
             .next(&Hint::default())
             .ok_or("no manager is known: set `seed`")?;

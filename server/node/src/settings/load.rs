@@ -14,10 +14,14 @@ const SOURCES: Sources = Sources {
     program: "krakend-node",
     prefix: "KRAKEND_NODE_",
     file: "/etc/krakend/service.yml",
-    other_variables: &["settings", "join_token"],
-    secrets: &[("join_token", "join_token_file")],
+    other_variables: &["settings", "join_token", "join_secret"],
+    secrets: &[
+        ("join_token", "join_token_file"),
+        ("join_secret", "join_secret_file"),
+    ],
 };
 const JOIN_TOKEN: &str = "KRAKEND_NODE_JOIN_TOKEN";
+const JOIN_SECRET: &str = "KRAKEND_NODE_JOIN_SECRET";
 const GOSSIP_PORT: u16 = 7000;
 
 impl Settings {
@@ -33,6 +37,8 @@ impl Settings {
         let mut found = Found::default();
         let (tokens, environment): (Vec<_>, Vec<_>) =
             environment.into_iter().partition(|it| it.0 == JOIN_TOKEN);
+        let (secrets, environment): (Vec<_>, Vec<_>) =
+            environment.into_iter().partition(|it| it.0 == JOIN_SECRET);
         let credentials = environment
             .iter()
             .find(|it| it.0 == "CREDENTIALS_DIRECTORY");
@@ -45,6 +51,8 @@ impl Settings {
         let mut tokens = tokens.into_iter().map(|it| Zeroizing::new(it.1));
         let token = tokens.next().map(|it| one_word(&it));
         settings.join_token = token.filter(|it| !it.is_empty());
+        let mut secrets = secrets.into_iter().map(|it| Zeroizing::new(it.1));
+        settings.join_secret = secrets.find(|it| !it.trim().is_empty());
         settings.warnings = std::mem::take(&mut found.warnings);
         found.finish(settings)
     }
@@ -56,6 +64,10 @@ impl Partial {
             seed: self.seed.or(other.seed),
             data_dir: self.data_dir.or(other.data_dir),
             join_token_file: self.join_token_file.or(other.join_token_file),
+            join_secret_file: self.join_secret_file.or(other.join_secret_file),
+            ephemeral: self.ephemeral.or(other.ephemeral),
+            config_fallback: self.config_fallback.or(other.config_fallback),
+            shutdown_delay_s: self.shutdown_delay_s.or(other.shutdown_delay_s),
             name: self.name.or(other.name),
             labels: self.labels.or(other.labels),
             // Each name by itself: the later one wins.
@@ -112,6 +124,14 @@ impl Partial {
             data_dir: path(self.data_dir, "/var/lib/krakend-node"),
             join_token_file: path(self.join_token_file, "/etc/krakend/join-token"),
             join_token: None,
+            join_secret_file: self
+                .join_secret_file
+                .filter(|it| !it.as_os_str().is_empty()),
+            join_secret: None,
+            ephemeral: self.ephemeral.unwrap_or(false),
+            config_fallback: self.config_fallback.unwrap_or(false),
+            opens_debug_endpoint: false,
+            shutdown_delay: Duration::from_secs(self.shutdown_delay_s.unwrap_or(0)),
             name: (self.name)
                 .filter(|it| !it.trim().is_empty())
                 .unwrap_or_else(host),

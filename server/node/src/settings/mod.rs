@@ -11,7 +11,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use krakend_settings::{bind_address, choice, socket_address, texts};
+use clap::builder::BoolishValueParser;
+use krakend_settings::{bind_address, choice, socket_address, texts, yes_or_no};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
@@ -60,6 +61,13 @@ pub struct Partial {
     /// File with the join token, which is read only to enrol [default: /etc/krakend/join-token]
     #[arg(long, value_name = "FILE")]
     pub join_token_file: Option<PathBuf>,
+    /// File with the fleet's join secret, which is used in place of a join token [default: none]
+    #[arg(long, value_name = "FILE")]
+    pub join_secret_file: Option<PathBuf>,
+    /// Whether the node is gone for good once it stops, like a pod: it frees its seat, and leaves the lists [default: false]
+    #[arg(long, value_parser = BoolishValueParser::new())]
+    #[serde(deserialize_with = "yes_or_no")]
+    pub ephemeral: Option<bool>,
     /// Name to show on the dashboard [default: the host's name]
     #[arg(long)]
     pub name: Option<String>,
@@ -96,6 +104,10 @@ pub struct Partial {
     /// krakend.json to serve until the fleet has a version; alone, the one to serve
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Whether an ephemeral node serves --config before a manager has answered; that file may be outdated [default: false]
+    #[arg(long, value_parser = BoolishValueParser::new())]
+    #[serde(deserialize_with = "yes_or_no")]
+    pub config_fallback: Option<bool>,
     /// Address of /livez, /readyz, /metrics, /v1/status and /v1/members; keep it on loopback, it asks for no token [default: 127.0.0.1:7080]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
@@ -107,6 +119,9 @@ pub struct Partial {
     /// Seconds of one statistics sample; must divide 60 [default: 10]
     #[arg(long, value_name = "SECONDS")]
     pub sample_period_s: Option<u64>,
+    /// Seconds for which the node reports not ready and keeps serving after SIGTERM, so that balancers can take it out [default: 0]
+    #[arg(long, value_name = "SECONDS")]
+    pub shutdown_delay_s: Option<u64>,
     /// Seconds that open requests have when the node stops [default: 30]
     #[arg(long, value_name = "SECONDS")]
     pub shutdown_grace_s: Option<u64>,
@@ -130,6 +145,13 @@ pub struct Settings {
     pub join_token_file: PathBuf,
     /// From the environment; wins over the file.
     pub join_token: Option<Zeroizing<String>>,
+    pub join_secret_file: Option<PathBuf>,
+    /// From the environment; wins over the file.
+    pub join_secret: Option<Zeroizing<String>>,
+    pub ephemeral: bool,
+    pub config_fallback: bool,
+    /// Set by `run -d`.
+    pub opens_debug_endpoint: bool,
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub variables: BTreeMap<String, String>,
@@ -143,6 +165,7 @@ pub struct Settings {
     pub api_listen: SocketAddr,
     pub agent_check: Option<SocketAddr>,
     pub sample_period: Duration,
+    pub shutdown_delay: Duration,
     pub shutdown_grace: Duration,
     pub retry_max: Duration,
     pub log_format: LogFormat,

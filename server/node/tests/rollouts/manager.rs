@@ -70,6 +70,17 @@ impl NodeService for Manager {
         Ok(Response::new(tokio_stream::once(Ok(chunk))))
     }
 
+    async fn discover(&self, _: Request<wire::DiscoverRequest>) -> Answer<wire::DiscoverResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn report_unknown_secret(
+        &self,
+        _: Request<wire::UnknownSecret>,
+    ) -> Answer<wire::UnknownSecret> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn enroll(&self, _: Request<wire::EnrollRequest>) -> Answer<wire::EnrollResponse> {
         Err(Status::unimplemented(""))
     }

@@ -1,0 +1,83 @@
+//! The node's `config`: loading it, and deciding whether and when it is served.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::applier::Applier;
+use crate::local_config::{LoadError, LocalFile};
+use crate::runtime::Runtime;
+use crate::settings::Settings;
+
+/// A node that has managers starts without a file that it cannot render or convert, because it may have a version to serve.
+pub(super) fn local_file(settings: &Settings) -> anyhow::Result<Option<Arc<LocalFile>>> {
+    let Some(path) = &settings.config else {
+        return Ok(None);
+    };
+    let file = LocalFile::new(path.clone(), settings.krakend_bin.clone());
+    if let Err(error) = file.load() {
+        let message = format!(
+            "the configuration {} cannot be read: {error}",
+            path.display()
+        );
+        if settings.seeds.is_empty() || matches!(error, LoadError::Read(_)) {
+            anyhow::bail!(message);
+        }
+        tracing::error!("{message}");
+    }
+    Ok(Some(Arc::new(file)))
+}
+
+/// For a node that has no version to serve.
+pub(super) async fn serve_local(
+    runtime: &dyn Runtime,
+    applier: &Arc<Applier>,
+    local: Option<&[u8]>,
+    settings: &Settings,
+) -> anyhow::Result<()> {
+    let is_pod = settings.ephemeral && !settings.seeds.is_empty();
+    let Some(document) = local.filter(|it| !(is_pod && is_placeholder(it))) else {
+        let text = "there is no configuration yet: the gateway answers 503 until the fleet has a version that this node can serve";
+        if is_pod {
+            tracing::info!("{text}");
+        } else {
+            tracing::warn!("{text}");
+        }
+        return Ok(());
+    };
+    // The file in an image is as old as the image. Ready on it, new pods would replace every pod that has the fleet's version.
+    if is_pod && !settings.config_fallback {
+        tracing::info!(
+            "not ready until a manager has answered; `config_fallback: true` would serve the local configuration meanwhile"
+        );
+        let (applier, document) = (applier.clone(), document.to_vec());
+        tokio::spawn(async move {
+            if let Err(error) = applier.serve_once_fleet_is_empty(&document).await {
+                tracing::error!("cannot start the local configuration: {error}");
+            }
+        });
+        return Ok(());
+    }
+    match runtime.apply(document).await {
+        Ok(_) => tracing::info!("serving the local configuration"),
+        // Alone, nothing would ever change that.
+        Err(error) if settings.seeds.is_empty() => return Err(error.into()),
+        Err(error) => tracing::error!("cannot start the local configuration: {error}"),
+    }
+    Ok(())
+}
+
+/// The file that an image comes with, KrakenD's or ours, has only a version. It would answer every request with 404.
+fn is_placeholder(document: &[u8]) -> bool {
+    let Ok(Value::Object(members)) = serde_json::from_slice(document) else {
+        return false;
+    };
+    let is_work = |key: &str| {
+        ["endpoints", "async_agent"]
+            .iter()
+            .any(|it| key.eq_ignore_ascii_case(it))
+    };
+    !members
+        .iter()
+        .any(|(key, value)| is_work(key) && value.as_array().is_none_or(|it| !it.is_empty()))
+}

@@ -1,0 +1,49 @@
+//! The signals that stop a gateway, and the delay before it closes its port.
+
+use std::time::{Duration, Instant};
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Signals closer together are one stop.
+const SAME_STOP: Duration = Duration::from_secs(1);
+
+/// How long a gateway keeps serving, without being ready, after this signal. An orchestrator sends SIGTERM while balancers still
+/// send new connections; a person at a terminal sends SIGINT.
+pub fn shutdown_delay(signal: &str, configured: Duration) -> Option<Duration> {
+    let delay = (signal == "SIGTERM" && !configured.is_zero()).then_some(configured)?;
+    tracing::info!("{signal}: not ready any more, and serving for another {delay:?}");
+    Some(delay)
+}
+
+/// SIGTERM and SIGINT.
+pub struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    pub fn new() -> anyhow::Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    pub async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        }
+    }
+
+    /// The next one that somebody means: a single stop may come twice, to the process and to its group.
+    pub async fn again(&mut self) -> &'static str {
+        let first = Instant::now();
+        loop {
+            let name = self.next().await;
+            if first.elapsed() >= SAME_STOP {
+                return name;
+            }
+        }
+    }
+}
