@@ -2,8 +2,10 @@
 
 mod back;
 mod check;
+mod condition;
 mod export;
 mod lost;
+mod lua_modules;
 mod migrate;
 mod new;
 mod publish;
@@ -75,7 +77,7 @@ pub enum Config {
     },
     /// Print a version: its document, or with `--output json` all of it
     Show {
-        /// Number of the version [default: the newest]
+        /// Number of the version [default: the serving one]
         number: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -83,7 +85,7 @@ pub enum Config {
     },
     /// Compare two versions, or a version and a file, by endpoint and backend
     Diff {
-        /// Number of the old version; with --file it may be left out [default: the newest]
+        /// Number of the old version; with --file it may be left out [default: the serving one]
         #[arg(required_unless_present = "file")]
         from: Option<u64>,
         /// Number of the new version [default: the newest]
@@ -123,7 +125,7 @@ pub enum Config {
     },
     /// Write a version's document, byte for byte as it was published
     Export {
-        /// Number of the version [default: the newest]
+        /// Number of the version [default: the serving one]
         number: Option<u64>,
         /// Fleet to use
         #[arg(long, default_value = "default")]
@@ -223,7 +225,8 @@ impl Config {
                     .await
             }
             Self::Show { number, fleet } => {
-                let path = version_path(client, &fleet, number).await?;
+                let shown = back::number_or_serving(client, &fleet, number).await?;
+                let path = format!("/v1/fleets/{}/versions/{shown}", encode(&fleet));
                 let version: api::Version = client.get(&path).await?;
                 output.print(&version, |version| {
                     serde_json::to_string_pretty(&version.document).unwrap_or_default()
@@ -234,7 +237,7 @@ impl Config {
                         "secrets hidden from your role: {hidden}. This copy cannot be published; operators get a complete one with `config export`"
                     );
                 }
-                back::note_newest(client, &fleet, number.is_none()).await;
+                back::note_unserved_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
             Self::Diff {
@@ -258,8 +261,8 @@ impl Config {
                     true => diff.unified.trim_end().to_owned(),
                     false => changes(diff),
                 })?;
-                let takes_newest = if file.is_some() { from } else { to }.is_none();
-                back::note_newest(client, &fleet, takes_newest).await;
+                let takes_default = if file.is_some() { from } else { to }.is_none();
+                back::note_unserved_newest(client, &fleet, takes_default).await;
                 Ok(())
             }
             Self::Rollback {
@@ -293,7 +296,7 @@ impl Config {
                 dir,
             } => {
                 export::run(client, &fleet, number, (file.as_deref(), dir.as_deref())).await?;
-                back::note_newest(client, &fleet, number.is_none()).await;
+                back::note_unserved_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
             Self::Wait {
@@ -359,16 +362,7 @@ async fn number_or_newest(
     }
 }
 
-async fn version_path(
-    client: &ApiClient,
-    fleet: &str,
-    number: Option<u64>,
-) -> anyhow::Result<String> {
-    let number = number_or_newest(client, fleet, number).await?;
-    Ok(format!("/v1/fleets/{}/versions/{number}", encode(fleet)))
-}
-
-/// Between two versions, or between a version and a file. Without a number the API takes the newest.
+/// Between two versions, or between a version and a file. Without a number the API chooses.
 async fn difference(
     client: &ApiClient,
     fleet: &str,

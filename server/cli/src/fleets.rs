@@ -189,7 +189,7 @@ fn table(list: &api::FleetList) -> String {
     for fleet in &list.fleets {
         let version = match (fleet.version, fleet.completed_version) {
             (Some(newest), Some(completed)) if completed != newest => {
-                format!("{newest} ({completed} completed)")
+                format!("{newest} ({completed} serves)")
             }
             (newest, _) => or_dash(newest),
         };

@@ -42,6 +42,7 @@ pub fn rules() -> api::RolloutRules {
 /// Rollout 7 of fleet `edge`, from v1 to v2.
 pub fn summary(phase: api::RolloutPhase, actions: &[api::RolloutAction]) -> api::RolloutSummary {
     api::RolloutSummary {
+        unconfirmed_nodes: Vec::new(),
         id: 7,
         fleet: "edge".into(),
         change: api::RolloutChange::Version,

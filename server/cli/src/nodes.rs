@@ -2,6 +2,7 @@
 
 mod labels;
 pub mod list;
+mod remove;
 mod shown;
 
 use std::time::Duration;
@@ -13,7 +14,7 @@ use krakend_api as api;
 use super::{
     Output,
     client::{ApiClient, Ask},
-    commands::{delete, encode},
+    commands::encode,
     hint::hint,
     logs,
     rollout::{self, Start, Wait},
@@ -21,7 +22,8 @@ use super::{
     watch::Watch,
 };
 pub use list::List;
-use shown::{removed, shown};
+use remove::Remove;
+use shown::shown;
 
 const PAGE: usize = 1_000;
 /// The new gateway has to become healthy first.
@@ -67,11 +69,8 @@ pub enum Nodes {
         #[command(flatten)]
         start: Box<Start>,
     },
-    /// Remove a node and free its seat; a node that is still running rejoins if a seat is free
-    Remove {
-        /// Name, id, or the first digits of the id
-        node: String,
-    },
+    /// Remove nodes and free their seats; a node that is still running rejoins if a seat is free
+    Remove(Remove),
     /// Show recent log lines of a node and its gateway
     Log {
         /// Name, id, or the first digits of the id
@@ -112,12 +111,7 @@ impl Nodes {
                 let fleet = fleet.unwrap_or_default();
                 rollout::begin(client, (&fleet, None), (&start, wait), output).await
             }
-            Self::Remove { node } => {
-                let node = find(client, &node).await?;
-                delete(client, &path(&node, "")).await?;
-                let text = removed(&node);
-                output.done("remove-node", &node.name, &text)
-            }
+            Self::Remove(remove) => remove.run(client, output).await,
             Self::Log { node, lines } => lines.of_node(client, &node, output).await,
         }
     }
@@ -229,6 +223,7 @@ pub fn log_lines(lines: &[api::NodeLogLine]) -> String {
 mod tests {
     use super::{list::table, *};
     use crate::made::node;
+    use crate::nodes::shown::removed;
 
     fn picked(wanted: &str) -> Result<String, String> {
         let nodes = vec![

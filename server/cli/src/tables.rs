@@ -126,6 +126,20 @@ pub fn managers(list: &api::ManagerList) -> String {
     table.to_string()
 }
 
+/// Nothing while the newest version serves and none has failed.
+fn version_mark(list: &api::VersionList, version: &api::VersionSummary) -> &'static str {
+    let is_first = list
+        .versions
+        .first()
+        .is_some_and(|it| it.number == version.number);
+    match version.status {
+        Some(api::VersionStatus::Refused) => " (refused)",
+        Some(api::VersionStatus::RolledBack) => " (rolled back)",
+        _ if list.serving_version == Some(version.number) && !is_first => " (serving)",
+        _ => "",
+    }
+}
+
 pub fn versions(list: &api::VersionList) -> String {
     if list.versions.is_empty() {
         return "no versions yet; publish one with `config publish FILE`".into();
@@ -138,7 +152,7 @@ pub fn versions(list: &api::VersionList) -> String {
     let mut table = table(&head);
     for version in &list.versions {
         let mut row = vec![
-            format!("v{}", version.number),
+            format!("v{}{}", version.number, version_mark(list, version)),
             version.published_at.clone(),
             version.author.clone(),
             version.message.clone(),

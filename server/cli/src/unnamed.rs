@@ -15,7 +15,13 @@ pub struct Unnamed(File);
 impl Unnamed {
     fn new() -> anyhow::Result<Self> {
         let dir = std::env::temp_dir();
-        let file = tempfile::tempfile().with_context(|| {
+        // A container with a read-only root has no temporary directory.
+        let in_memory = |error| {
+            rustix::fs::memfd_create("stream", rustix::fs::MemfdFlags::CLOEXEC)
+                .map(File::from)
+                .or(Err(error))
+        };
+        let file = tempfile::tempfile().or_else(in_memory).with_context(|| {
             format!(
                 "creating a temporary file in {} (set TMPDIR to use another directory)",
                 dir.display()

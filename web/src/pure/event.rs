@@ -6,7 +6,7 @@ use super::chart::{Moment, MomentKind};
 use super::clock;
 
 /// Names of the messages on the event stream that carry an [`Event`].
-pub const STREAM_KINDS: [&str; 65] = [
+pub const STREAM_KINDS: [&str; 66] = [
     "group_formed",
     "manager_joined",
     "leader_elected",
@@ -71,6 +71,7 @@ pub const STREAM_KINDS: [&str; 65] = [
     "policy_changed",
     "fleet_frozen",
     "fleet_unfrozen",
+    "enrollment_refused",
     "other",
 ];
 
@@ -125,6 +126,7 @@ pub fn mark(kind: EventKind) -> Mark {
         EventKind::VersionApplied | EventKind::RolloutCompleted => Mark::Applied,
         EventKind::LicenseStateChanged | EventKind::LicenseNotice => Mark::Expiring,
         EventKind::LicenseUnverified
+        | EventKind::EnrollmentRefused
         | EventKind::GossipBlocked
         | EventKind::GatewayRestartFailed
         | EventKind::NodeLeaseEnded

@@ -166,6 +166,7 @@ pub(crate) mod tests {
             joined_at: "2026-11-17T12:00:00Z".to_owned(),
             labels: std::collections::BTreeMap::new(),
             capabilities: Vec::new(),
+            ephemeral: false,
             overrides: std::collections::BTreeMap::new(),
             desired_version: Some(1),
             applied_version: Some(1),

@@ -227,6 +227,7 @@ pub(crate) mod tests {
     /// From v1 to v2, on one node of three.
     pub(crate) fn summary(phase: RolloutPhase) -> RolloutSummary {
         RolloutSummary {
+            unconfirmed_nodes: Vec::new(),
             id: 1,
             fleet: "default".to_owned(),
             change: RolloutChange::Version,
@@ -272,6 +273,8 @@ pub(crate) mod tests {
 
     fn listed(now: &Standing, nodes: &[Node], number: u64, phase: Option<RolloutPhase>) -> String {
         let version = VersionSummary {
+            status: None,
+            replaces: None,
             number,
             digest: String::new(),
             parent: None,

@@ -234,6 +234,7 @@ pub fn kind(kind: EventKind) -> &'static str {
         | EventKind::NodeDown
         | EventKind::NodeRemoved
         | EventKind::NodeRefused
+        | EventKind::EnrollmentRefused
         | EventKind::NodeDrained
         | EventKind::NodeUndrained
         | EventKind::NodeLeaseEnded

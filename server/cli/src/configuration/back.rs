@@ -1,10 +1,10 @@
-//! Going back: where `config rollback` goes when no version is named, and a newest version that was rolled back.
+//! The versions that commands choose when none is named: the serving one, and the one that `config rollback` goes to.
 
 use anyhow::Context;
 use krakend_api as api;
 use krakend_log::tell;
 
-use super::newest;
+use super::number_or_newest;
 use crate::{
     client::ApiClient,
     commands::encode,
@@ -41,19 +41,42 @@ fn question(fleet: &str, to: u64, versions: &api::VersionList) -> String {
     )
 }
 
-/// Tells whoever `took` the newest version without naming it that the fleet does not serve it. It is a note: no failure here
-/// fails the command.
-pub async fn note_newest(client: &ApiClient, fleet: &str, took: bool) {
+/// Managers of release 0.1 name no serving version.
+pub async fn number_or_serving(
+    client: &ApiClient,
+    fleet: &str,
+    number: Option<u64>,
+) -> anyhow::Result<u64> {
+    let named_or_serving = match number {
+        Some(number) => Some(number),
+        None => head(client, fleet).await?.serving_version,
+    };
+    number_or_newest(client, fleet, named_or_serving).await
+}
+
+/// The newest version, and the number of the serving one.
+async fn head(client: &ApiClient, fleet: &str) -> anyhow::Result<api::VersionList> {
+    client
+        .get(&format!("/v1/fleets/{}/versions?limit=1", encode(fleet)))
+        .await
+}
+
+/// Tells the caller who `chose_default` that the fleet does not serve its newest version. No failure here fails the command.
+pub async fn note_unserved_newest(client: &ApiClient, fleet: &str, chose_default: bool) {
     use api::RolloutPhase::{RolledBack, RollingBack};
-    if took
-        && let Ok(Some(newest)) = newest(client, fleet).await
-        && matches!(newest.rollout_phase, Some(RolledBack | RollingBack))
-        && let Ok(found) = members::fleet(client, fleet).await
-        && let Some(served) = found.completed_version.filter(|it| *it != newest.number)
+    if chose_default
+        && let Ok(list) = head(client, fleet).await
+        && let Some(newest) = list.versions.first()
+        && let Some(served) = list.serving_version.filter(|it| *it != newest.number)
     {
+        let fate = match newest.rollout_phase {
+            Some(RolledBack | RollingBack) => "was rolled back",
+            Some(_) => "has not completed its rollout",
+            None => "was refused by the nodes",
+        };
         let (number, named) = (newest.number, flag(fleet));
         tell!(
-            "note: v{number}, the newest version, was rolled back, and fleet {fleet} serves v{served}: see `config diff {served} {number}{named}`"
+            "note: v{number}, the newest version, {fate}, and fleet {fleet} serves v{served}: see `config diff {served} {number}{named}`"
         );
     }
 }
@@ -74,9 +97,12 @@ mod tests {
             size_bytes: 1,
             pruned: false,
             rollout_phase: None,
+            status: None,
+            replaces: None,
         };
         let versions = api::VersionList {
             versions: vec![version(3), version(2), version(1)],
+            serving_version: Some(3),
             next_cursor: None,
         };
         let text = question("edge", 2, &versions);

@@ -7,6 +7,7 @@ use krakend_bundle::{KEY, Manifest, inside};
 use krakend_log::tell;
 use serde_json::Value;
 
+use super::back::number_or_serving;
 use super::source::MAIN;
 use super::{number_or_newest, with_show};
 use crate::client::{ApiClient, Ask};
@@ -18,7 +19,9 @@ pub async fn run(
     number: Option<u64>,
     (file, dir): (Option<&Path>, Option<&Path>),
 ) -> anyhow::Result<()> {
-    let number = number_or_newest(client, fleet, number).await?;
+    // A publication's parent is the newest version, also where the edit starts from an older, serving one.
+    let parent = number_or_newest(client, fleet, number).await?;
+    let number = number_or_serving(client, fleet, number).await?;
     let ask = Ask {
         path: format!("/v1/fleets/{}/versions/{number}/document", encode(fleet)),
         ..Ask::default()
@@ -33,7 +36,7 @@ pub async fn run(
     };
     // Beside the document, which is byte for byte what was published.
     tell!(
-        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {number}{flags}` to avoid overwriting a newer version"
+        "v{number} of fleet {fleet}; publish your edit with `config publish --parent {parent}{flags}` to avoid overwriting a newer version"
     );
     Ok(())
 }

@@ -40,6 +40,8 @@ pub struct Publish {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
+    condition: super::condition::Condition,
+    #[command(flatten)]
     after: After,
     #[command(flatten)]
     start: Box<Start>,
@@ -77,10 +79,22 @@ impl Publish {
         check_files: FileCheck,
     ) -> anyhow::Result<()> {
         let fleet = self.fleet.as_str();
+        self.condition.await_fleet(client, fleet, output).await?;
         let source = self
             .reading
             .read(client, (&self.file, fleet), output)
             .await?;
+        if let Some(version) = self
+            .condition
+            .existing(client, fleet, &source.document)
+            .await?
+        {
+            self.condition.report(&version, output)?;
+            return self
+                .after
+                .wait_for(client, fleet, version.number, output)
+                .await;
+        }
         source.check_files(check_files)?;
         let mut parameters = self.start.prepare(client, fleet).await?;
         parameters.extend(
@@ -89,6 +103,9 @@ impl Publish {
                 .then(|| ALLOW_WARNINGS.to_owned()),
         );
         let (mut parent, mut confirmed) = (self.parent, self.yes);
+        if self.condition.if_empty {
+            parent = Some("0".into());
+        }
         if output == Output::Table {
             // Whoever thinks about the question must not undo what comes meanwhile.
             if parent.is_none() {

@@ -36,11 +36,31 @@ impl After {
         output: Output,
     ) -> anyhow::Result<()> {
         match (published.rollout, self.wait.patience()) {
-            (Some(id), _) => self.wait.follow(client, (fleet, id), output).await,
+            (Some(id), Some(_)) => {
+                self.wait.follow(client, (fleet, id), output).await?;
+                wait::note_seat_waiters(client, fleet, published.number, output).await;
+                Ok(())
+            }
             (None, Some(patience)) => {
                 wait::after_publishing(client, (fleet, published.number), patience, output).await
             }
-            (None, None) => Ok(()),
+            (_, None) => Ok(()),
+        }
+    }
+
+    /// The same for a version that was published earlier.
+    pub async fn wait_for(
+        self,
+        client: &ApiClient,
+        fleet: &str,
+        number: u64,
+        output: Output,
+    ) -> anyhow::Result<()> {
+        match self.wait.patience() {
+            Some(patience) => {
+                wait::after_publishing(client, (fleet, number), patience, output).await
+            }
+            None => Ok(()),
         }
     }
 }
@@ -136,12 +156,7 @@ pub async fn tell(
         if published.rollout.is_some() {
             told.staged = rollout::find(client, fleet, published.rollout).await.ok();
         }
-        let before = match &told.staged {
-            Some(staged) => staged.summary.from_version,
-            None => published.number.saturating_sub(1),
-        };
-        let versions = (before, published.number);
-        told.diff = replaced(client, fleet, versions, after.show_secrets).await;
+        told.diff = replaced(client, fleet, published.number, after.show_secrets).await;
     }
     output.print(published, |published| {
         let mut lines = vec![format!("{}{note}", tables::published(published))];
@@ -156,21 +171,20 @@ pub async fn tell(
     Ok(told)
 }
 
+/// Against the version that served before; `None` for a fleet's first.
 async fn replaced(
     client: &ApiClient,
     fleet: &str,
-    (before, number): (u64, u64),
+    number: u64,
     show: bool,
 ) -> Option<api::ConfigurationDiff> {
-    if before == 0 {
-        return None;
-    }
     let path = format!(
-        "/v1/fleets/{}/diff?from={before}&to={number}&{}",
+        "/v1/fleets/{}/diff?to={number}&{}",
         encode(fleet),
         secrets(show)
     );
-    client.get(&path).await.ok()
+    let diff: api::ConfigurationDiff = client.get(&path).await.ok()?;
+    (diff.from > 0).then_some(diff)
 }
 
 /// A line for each change, as far as anybody reads them.

@@ -12,6 +12,7 @@ use krakend_document::Format;
 use krakend_log::tell;
 use serde_json::Value;
 
+use super::lua_modules;
 use super::template::{self, TemplateRequest};
 use crate::{
     Output,
@@ -264,6 +265,11 @@ impl Reading {
             .manifest
             .files
             .extend(files(dir, &draft.text, &mut source, &mut draft.notes)?);
+        let modules = Vec::from_iter(lua_modules::loaded_files(dir, &draft.text)).join(", ");
+        ensure!(
+            modules.is_empty() || self.allow_warnings,
+            "a Lua script loads {modules} with require, dofile or loadfile, and such files do not travel with a version: list them in `sources` before the script and use their globals, or put them on each node and pass --allow-warnings"
+        );
         draft.manifest.specs = specs;
         draft.source = source;
         Ok(draft)

@@ -58,6 +58,7 @@ async fn to_the_end(
     output: Output,
 ) -> anyhow::Result<anyhow::Result<String>> {
     let Some(id) = staged_id(rollout) else {
+        note(rollout, output);
         return Ok(verdict(rollout, patience.limit.unwrap_or(AT_ONCE_WITHIN)));
     };
     let last = staged::follow(client, (&rollout.fleet, id), patience, output).await?;
@@ -65,8 +66,30 @@ async fn to_the_end(
         *rollout = newer;
     }
     let ended = staged::verdict(&last.summary, patience);
+    if ended.is_ok() {
+        note(rollout, output);
+    }
     rollout.staged = Some(last.summary);
     Ok(ended)
+}
+
+/// Names the nodes that go on serving an older version because they wait for a seat.
+pub async fn note_seat_waiters(client: &ApiClient, fleet: &str, number: u64, output: Output) {
+    if output == Output::Table
+        && let Ok(rollout) = client.get(&path(fleet, number)).await
+    {
+        note(&rollout, output);
+    }
+}
+
+fn note(rollout: &api::Rollout, output: Output) {
+    if output == Output::Table && !rollout.waiting_for_seat.is_empty() {
+        krakend_log::tell!(
+            "warning: without v{} until a seat is free: {}",
+            rollout.version,
+            rollout.waiting_for_seat.join(", ")
+        );
+    }
 }
 
 /// Of the staged rollout that brings this version. A restart says nothing about the version.
@@ -198,6 +221,7 @@ mod tests {
             },
             nodes: Vec::new(),
             staged: None,
+            waiting_for_seat: Vec::new(),
         };
         let limit = Duration::from_secs(30);
         let nobody = verdict(&rollout(0, 0), limit).expect_err("nobody has it");

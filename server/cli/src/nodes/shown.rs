@@ -39,6 +39,11 @@ pub fn shown(node: &api::Node) -> String {
     let mut add = |name: &str, text: Option<String>| {
         lines.extend(text.map(|text| format!("{name:<12}{text}")));
     };
+    add(
+        "Ephemeral",
+        node.ephemeral
+            .then(|| "yes: its seat is free once it stops".into()),
+    );
     add("Labels", labels::text(node));
     let overrides = node.overrides.iter();
     let overrides: Vec<_> = overrides

@@ -116,7 +116,7 @@ pub fn found(problem: &wire::Problem) -> wire::Checked {
     }
 }
 
-/// The findings, the message, and what changed against the parent.
+/// The findings, the message, and what changed against the serving version.
 #[component]
 pub fn Findings(store: Store, draft: Draft) -> impl IntoView {
     let summary = move || {
@@ -173,7 +173,7 @@ pub fn Findings(store: Store, draft: Draft) -> impl IntoView {
                 {list}
             </section>
             <super::publish::Message store />
-            <Against store draft parent=Signal::derive(move || draft.parent.get().map(|p| p.0)) />
+            <Against store draft parent=Signal::derive(move || store.of_fleet(|f| f.completed_version).or(draft.parent.get().map(|p| p.0))) />
         </aside>
     }
 }

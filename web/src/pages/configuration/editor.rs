@@ -18,16 +18,20 @@ use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
 
-/// After the name of a draft: number and digest of the version that it started from.
+/// After the name of a draft: number and digest of the newest version when it was begun.
 const PARENT: &str = ":parent";
+/// After the name of a draft: the version whose text it started from.
+const BASE: &str = ":base";
 const TEMPLATE: &str = "{\n  \"version\": 3,\n  \"name\": \"\",\n  \"timeout\": \"3s\",\n  \"endpoints\": [\n    {\n      \"endpoint\": \"/example\",\n      \"backend\": [\n        {\n          \"url_pattern\": \"/example\",\n          \"host\": [\"http://127.0.0.1:8000\"]\n        }\n      ]\n    }\n  ]\n}";
 
 /// What the parts of the editor share.
 #[derive(Clone, Copy)]
 pub struct Draft {
     pub text: RwSignal<String>,
-    /// Number and digest of the version that it started from.
+    /// Number and digest of the newest version when it was begun, which its publication must follow.
     pub parent: RwSignal<Option<(u64, String)>>,
+    /// The serving version, whose text it started from. `None` where that is the parent or a node's file.
+    base: RwSignal<Option<u64>>,
     pub checked: RwSignal<Option<Checked>>,
     /// Where the lines of findings are by now; nothing for those that were changed since the check.
     pub lines: Memo<Vec<Option<usize>>>,
@@ -49,6 +53,8 @@ impl Draft {
     pub fn write(&self, store: Store, text: String) {
         let parent = self.parent.get_untracked().map(|(n, d)| format!("{n} {d}"));
         browser::remember(&(store.draft_key() + PARENT), &parent.unwrap_or_default());
+        let base = self.base.get_untracked().map(|it| it.to_string());
+        browser::remember(&(store.draft_key() + BASE), &base.unwrap_or_default());
         let kept = store.keep_draft(&text);
         self.text.set(text);
         self.saved_ms.set(kept.then(|| store.now_ms()));
@@ -79,7 +85,7 @@ impl Draft {
                 title: "Discard your draft?".to_owned(),
                 consequence: vec![(
                     "Your changes will be lost.".to_owned(),
-                    "The editor loads the newest version.".to_owned(),
+                    "The editor loads the serving version.".to_owned(),
                 )],
                 typed: None,
                 safe: "Keep it".to_owned(),
@@ -95,15 +101,18 @@ impl Draft {
         self.loaded.set(Remote::of(()));
     }
 
-    /// Begins with the newest version again.
+    /// Begins with the serving version again.
     fn reset(self, store: Store) {
         let newest = self.begin(store);
         let fleet = store.fleet_name.get_untracked();
         match newest {
             None => self.show(TEMPLATE.to_owned()),
             Some((number, _)) => spawn_local(async move {
-                match source::read(&fleet, number).await {
-                    Ok(text) => self.show(text),
+                match source::read_serving(&fleet, number).await {
+                    Ok((serving, text)) => {
+                        self.base.set(Some(serving).filter(|it| *it != number));
+                        self.show(text);
+                    }
                     Err(failure) => self.loaded.update(|l| l.failure = Some(failure)),
                 }
             }),
@@ -119,6 +128,7 @@ impl Draft {
                 .map(|n| (n.number, n.digest.clone()))
         });
         self.parent.set(newest.clone());
+        self.base.set(None);
         self.checked.set(None);
         self.forget(store);
         newest
@@ -170,6 +180,8 @@ impl Draft {
                 .and_then(|(n, d)| Some((n.parse().ok()?, d.to_owned())))
         });
         self.parent.set(parent);
+        let base = browser::recall(&(store.draft_key() + BASE));
+        self.base.set(base.and_then(|it| it.parse().ok()));
         self.show(text);
     }
 }
@@ -186,6 +198,7 @@ pub fn Editor(store: Store) -> impl IntoView {
     let draft = Draft {
         text,
         parent: RwSignal::new(None),
+        base: RwSignal::new(None),
         checked,
         lines,
         errors,
@@ -255,7 +268,12 @@ pub fn Editor(store: Store) -> impl IntoView {
 #[component]
 fn EditorHead(store: Store, draft: Draft) -> impl IntoView {
     let parent = move || match draft.parent.get() {
-        Some((number, _)) => format!("based on v{number}"),
+        Some((number, _)) => match draft.base.get() {
+            Some(base) => format!(
+                "based on v{base}, which the fleet serves, without the changes of v{number}"
+            ),
+            None => format!("based on v{number}"),
+        },
         None => "first version".to_owned(),
     };
     let behind = move || {

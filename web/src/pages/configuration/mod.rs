@@ -96,9 +96,12 @@ pub fn Versions(store: Store) -> impl IntoView {
     });
     let against = Memo::new(move |_| {
         let shown = shown.get()?;
-        versions.with(|v| match from.get() {
-            Some(from) => v.iter().find(|v| v.number == from).cloned(),
-            None => v.iter().find(|v| v.number < shown.number).cloned(),
+        versions.with(|v| match from.get().or(shown.replaces) {
+            Some(number) if from.get().is_some() || v.iter().any(|v| v.number == number) => {
+                v.iter().find(|v| v.number == number).cloned()
+            }
+            // The replaced version is older than those that were read.
+            _ => v.iter().find(|v| v.number < shown.number).cloned(),
         })
     });
     let page = View {

@@ -139,7 +139,7 @@ pub fn replaced(store: Store) -> Option<(String, String)> {
 /// What the draft takes away from the version that the fleet serves, which after a failed rollout is not the newest.
 async fn removed(store: Store, draft: Draft) -> Option<(String, String)> {
     let (parent, _) = draft.parent.get_untracked()?;
-    let served = untrack(|| store.of_fleet(|f| f.rollout.as_ref().and(f.completed_version)));
+    let served = untrack(|| store.of_fleet(|f| f.completed_version));
     let parent = served.unwrap_or(parent);
     let fleet = store.fleet_name.get_untracked();
     let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));

@@ -68,10 +68,9 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
                 again + ", like any new version.",
                 "Its rollout never completed, so the fleet\u{2019}s policy applies, and content that failed is refused.",
             ),
-            _ if now.failed.is_some() && now.version == number => (
-                again + ".",
-                "The nodes serve it already. New drafts will begin from it.",
-            ),
+            _ if now.failed.is_some() && now.version == number => {
+                (again + ".", "The nodes serve it already.")
+            }
             _ => (format!("{again} and goes to {nodes} immediately."), kept),
         };
         let about = match to.message.as_str() {

@@ -6,7 +6,7 @@ use crate::data::browser;
 use crate::data::store::{Remote, Store};
 use crate::pure::route;
 use crate::ui::cell;
-use krakend_api::Version;
+use krakend_api::{Version, VersionList};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
@@ -18,6 +18,17 @@ pub async fn read(fleet: &str, number: u64) -> Result<String, Failure> {
     );
     let version: Version = api::get(&path).await?;
     serde_json::to_string_pretty(&version.document).map_err(|_| Failure::Unreadable)
+}
+
+/// The number and document of the version that the fleet serves. Managers of release 0.1 name none, so then it is the `newest`.
+pub async fn read_serving(fleet: &str, newest: u64) -> Result<(u64, String), Failure> {
+    let path = format!(
+        "/v1/fleets/{}/versions?consistency=stale&limit=1",
+        route::encode(fleet)
+    );
+    let list: VersionList = api::get(&path).await?;
+    let number = list.serving_version.map_or(newest, |it| it.min(newest));
+    Ok((number, read(fleet, number).await?))
 }
 
 /// The same document with a line for each value; what is no JSON stays as it is.

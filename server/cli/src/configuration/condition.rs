@@ -1,0 +1,128 @@
+//! `config publish --if-empty` and `--if-changed`, for jobs that run again with every synchronisation of a deployment.
+
+use std::time::{Duration, Instant};
+
+use krakend_api as api;
+use krakend_log::tell;
+use serde_json::Value;
+
+use crate::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::encode,
+};
+
+/// Such a job starts together with the managers, which then still have to form their group and create its fleet and token.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const PAGE_SIZE: usize = 1_000;
+
+/// When to publish.
+#[derive(Clone, Copy, clap::Args)]
+pub struct Condition {
+    /// Publish only if the fleet has no version. Waits up to 5 minutes for managers, fleet and token
+    #[arg(long, conflicts_with_all = ["if_changed", "parent"])]
+    pub if_empty: bool,
+    /// Publish only if the content differs from the last version that this token published, so that a repeated job undoes nobody's
+    /// abort or rollback; otherwise --wait reports that version's outcome. Waits as --if-empty does
+    #[arg(long)]
+    if_changed: bool,
+}
+
+impl Condition {
+    /// Waits until the fleet can be read, if there is a condition.
+    pub async fn await_fleet(
+        self,
+        client: &ApiClient,
+        fleet: &str,
+        output: Output,
+    ) -> anyhow::Result<()> {
+        if !self.if_empty && !self.if_changed {
+            return Ok(());
+        }
+        let (started, mut reported) = (Instant::now(), String::new());
+        while let Err(error) = super::newest(client, fleet).await {
+            if started.elapsed() >= STARTUP_TIMEOUT {
+                return Err(error);
+            }
+            if output == Output::Table && error.to_string() != reported {
+                reported = error.to_string();
+                tell!("waiting: {reported}");
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// The version that makes publishing `document` unnecessary.
+    pub async fn existing(
+        self,
+        client: &ApiClient,
+        fleet: &str,
+        document: &[u8],
+    ) -> anyhow::Result<Option<api::VersionSummary>> {
+        if self.if_empty {
+            return super::newest(client, fleet).await;
+        }
+        if !self.if_changed {
+            return Ok(None);
+        }
+        let Some(last) = last_of_this_token(client, fleet)
+            .await?
+            .filter(|it| !it.pruned)
+        else {
+            return Ok(None);
+        };
+        let request = Ask {
+            path: format!(
+                "/v1/fleets/{}/versions/{}/document",
+                encode(fleet),
+                last.number
+            ),
+            ..Ask::default()
+        };
+        let published: Value = serde_json::from_slice(&client.ask(request).await?)?;
+        let is_same = serde_json::from_slice::<Value>(document).is_ok_and(|it| it == published);
+        Ok(is_same.then_some(last))
+    }
+
+    /// Prints the response of a publication that changed nothing.
+    pub fn report(self, version: &api::VersionSummary, output: Output) -> anyhow::Result<()> {
+        let number = version.number;
+        let unchanged =
+            serde_json::json!({ "number": number, "digest": version.digest, "unchanged": true });
+        output.print(&unchanged, |_| {
+            if self.if_empty {
+                format!("unchanged: the fleet already has v{number}")
+            } else {
+                format!(
+                    "unchanged: {} published this content last, as v{number}",
+                    version.author
+                )
+            }
+        })
+    }
+}
+
+async fn last_of_this_token(
+    client: &ApiClient,
+    fleet: &str,
+) -> anyhow::Result<Option<api::VersionSummary>> {
+    let session: api::Session = client.get("/v1/session").await?;
+    let mut cursor = String::new();
+    loop {
+        let path = format!(
+            "/v1/fleets/{}/versions?limit={PAGE_SIZE}{cursor}",
+            encode(fleet)
+        );
+        let page: api::VersionList = client.get(&path).await?;
+        let found = page
+            .versions
+            .into_iter()
+            .find(|it| it.author == session.name);
+        match page.next_cursor {
+            Some(next) if found.is_none() => cursor = format!("&cursor={next}"),
+            _ => return Ok(found),
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! `nodes remove`: by name, or all nodes in a state.
+
+use std::collections::BTreeSet;
+
+use krakend_api as api;
+
+use super::{all, path, pick, shown::removed};
+use crate::{Output, client::ApiClient, commands::delete, tables::word};
+
+#[derive(clap::Args)]
+pub struct Remove {
+    /// Names, ids, or the first digits of ids
+    #[arg(
+        required_unless_present = "state",
+        conflicts_with = "state",
+        value_name = "NODE"
+    )]
+    nodes: Vec<String>,
+    /// All nodes in this state; `removed` frees the seats that stopped nodes still hold
+    #[arg(long, value_parser = ["unreachable", "down", "removed"])]
+    state: Option<String>,
+    /// With --state: only those of one fleet
+    #[arg(long, requires = "state")]
+    fleet: Option<String>,
+}
+
+impl Remove {
+    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let nodes = self.select(all(client).await?)?;
+        for node in &nodes {
+            delete(client, &path(node, "")).await?;
+        }
+        let names: Vec<_> = nodes.iter().map(|it| it.name.as_str()).collect();
+        let text = match &self.state {
+            Some(state) if nodes.is_empty() => format!("no node is {state}: nothing was removed"),
+            _ => nodes.iter().map(removed).collect::<Vec<_>>().join("\n"),
+        };
+        output.done("remove-node", &names.join(","), &text)
+    }
+
+    /// Every name is looked up before any node is removed.
+    fn select(&self, mut known: Vec<api::Node>) -> anyhow::Result<Vec<api::Node>> {
+        if let Some(state) = &self.state {
+            known.retain(|it| {
+                word(it.state) == *state
+                    && self.fleet.as_ref().is_none_or(|fleet| *fleet == it.fleet)
+            });
+            return Ok(known);
+        }
+        let named = self.nodes.iter().map(|name| pick(known.clone(), name));
+        let mut named = named.collect::<anyhow::Result<Vec<_>>>()?;
+        let mut seen = BTreeSet::new();
+        named.retain(|it| seen.insert(it.id.clone()));
+        Ok(named)
+    }
+}
