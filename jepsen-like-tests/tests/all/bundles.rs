@@ -302,3 +302,33 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     pipeline(&staged, ("publish", &dir), &[&tools], 1).await?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_script_or_query_is_refused_by_both_gateways() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let Some((staged, _)) = mixed(home.path()).await? else {
+        return Ok(());
+    };
+    let graphql = json!({"backend/graphql": {"type": "query", "query_path": "a.graphql"}});
+    let lua = json!({"modifier/lua-backend": {"sources": ["a.lua"], "allow_open_libs": true}});
+    let publish = |path: &str| {
+        let path = home.path().join("gateway").join(path);
+        format!("config publish {} --yes --wait", path.display())
+    };
+    for (extra_config, file) in [(graphql, "a.graphql"), (lua, "a.lua")] {
+        let backend = json!({"url_pattern": "/", "extra_config": extra_config});
+        let endpoints = json!([{"endpoint": "/a", "backend": [backend]}]);
+        let document =
+            json!({"version": 3, "host": [staged.backend.url()], "endpoints": endpoints});
+        write(home.path(), "gateway/krakend.json", &document.to_string())?;
+        let output = staged.run(&publish("krakend.json"), 3).await?;
+        ensure!(output.contains(file), "{output}");
+        ensure!(staged.serving().await? == [1; NODES]);
+    }
+
+    write(home.path(), "gateway/a.lua", "local json = require('json')")?;
+    write(home.path(), "gateway/json.lua", "return {}")?;
+    let output = staged.run(&publish(""), 1).await?;
+    ensure!(output.contains("loads json.lua"), "{output}");
+    Ok(())
+}

@@ -23,6 +23,7 @@ mod bad_input;
 mod busy;
 mod clones;
 mod compared;
+mod containers;
 mod contract;
 mod crowd;
 mod damage;

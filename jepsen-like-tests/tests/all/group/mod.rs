@@ -107,6 +107,25 @@ impl Group {
         settings: impl Fn(usize) -> String,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
     ) -> Result<Self> {
+        let mut group = Self::lay_out(count, settings, wrap)?;
+        (0..count).try_for_each(|at| group.restart(at))?;
+        let file = group.managers[0].admin_token();
+        let token = until("the admin token", LIMIT, || async {
+            Ok(match std::fs::read_to_string(&file) {
+                Ok(token) => Seen::Yes(token.trim().to_owned()),
+                Err(error) => Seen::No(error.to_string()),
+            })
+        });
+        group.token = token.await?;
+        Ok(group)
+    }
+
+    /// Directories and settings. No manager runs yet, and there is no token.
+    pub fn lay_out(
+        count: usize,
+        settings: impl Fn(usize) -> String,
+        wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
+    ) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let secret = dir.path().join("group-secret");
         write_secret(&secret)?;
@@ -125,20 +144,11 @@ impl Group {
             manager.configure(&peers, &secret, 5)?;
             let mut file = OpenOptions::new().append(true).open(manager.settings())?;
             file.write_all(settings(at).as_bytes())?;
-            manager.start()?;
         }
-        let file = managers[0].admin_token();
-        let token = until("the admin token", LIMIT, || async {
-            Ok(match std::fs::read_to_string(&file) {
-                Ok(token) => Seen::Yes(token.trim().to_owned()),
-                Err(error) => Seen::No(error.to_string()),
-            })
-        });
-        let token = token.await?;
         Ok(Self {
             dir,
             managers,
-            token,
+            token: String::new(),
             scheme: "http",
         })
     }

@@ -1,0 +1,267 @@
+//! Managers with prepared secrets, and nodes that are started as the image starts them.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::backend::Backend;
+use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::managers::write_private;
+use jepsen_like_tests::options::sibling_bin_dir;
+use jepsen_like_tests::ports::{self, loopback};
+use jepsen_like_tests::process::Process;
+use jepsen_like_tests::wait::{Seen, until};
+use serde_json::{Value, json};
+
+use crate::group::{Group, LIMIT};
+use crate::operator::{command, says};
+
+pub const SECRET: &str = "new-join-secret-0123456789abcdef0123456789";
+pub const OLD_SECRET: &str = "old-join-secret-0123456789abcdef0123456789";
+const ADMIN_TOKEN: &str = "admin-token-0123456789abcdef0123456789";
+const FLEET_TOKEN: &str = "fleet-token-0123456789abcdef0123456789";
+
+/// A group with the fleet `edge`.
+pub struct Cluster {
+    pub group: Group,
+    backend: Backend,
+    secrets: tempfile::TempDir,
+}
+
+pub struct Pod {
+    pub process: Process,
+    pub public: SocketAddr,
+    api: SocketAddr,
+    dir: PathBuf,
+    environment: Vec<(String, String)>,
+}
+
+impl Cluster {
+    pub async fn start(managers: usize) -> Result<Self> {
+        let secrets = tempfile::tempdir()?;
+        let dir = secrets.path().display();
+        let settings = format!(
+            "admin_token_file: {dir}/admin\nlicense_file: {dir}/license\njoin_secret_file: {dir}/join\nfleet_token_file: edge={dir}/fleet\n"
+        );
+        let mut group = Group::lay_out(
+            managers,
+            |_| settings.clone(),
+            |_, program| Ok(program.to_owned()),
+        )?;
+        group.token = ADMIN_TOKEN.into();
+        std::fs::create_dir(secrets.path().join("join"))?;
+        let mut cluster = Self {
+            group,
+            backend: Backend::start(ports::free(1)?[0]).await?,
+            secrets,
+        };
+        cluster.write_secret("admin", ADMIN_TOKEN)?;
+        cluster.write_secret("license", "")?;
+        cluster.write_secret("fleet", FLEET_TOKEN)?;
+        cluster.write_secret("join/edge", &format!("{SECRET}\r\n{OLD_SECRET}\r\n"))?;
+        (0..managers).try_for_each(|at| cluster.group.restart(at))?;
+        until("the fleet's token exists", LIMIT, || async {
+            let tokens = cluster.get("/v1/tokens").await?.to_string();
+            Ok(if tokens.contains("fleet-edge") {
+                Seen::Yes(())
+            } else {
+                Seen::No(tokens)
+            })
+        })
+        .await?;
+        Ok(cluster)
+    }
+
+    /// Replaces the file at once, as Kubernetes does.
+    pub fn write_secret(&self, name: &str, text: &str) -> Result<()> {
+        let next = self.secrets.path().join("next");
+        write_private(&next, text)?;
+        Ok(std::fs::rename(next, self.secrets.path().join(name))?)
+    }
+
+    pub fn license(&self, nodes: u32) -> Result<String> {
+        let secret = self.group.dir.path().join("group-secret");
+        let line = format!(
+            "license issue --subscriber Acme --max-nodes {nodes} --secret-file {}",
+            secret.display()
+        );
+        says(&self.group, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    pub async fn get(&self, path: &str) -> Result<Value> {
+        self.group.ask(0, Ask::get(path)).await?.ok()?.json()
+    }
+
+    /// A configuration whose endpoint `/name` responds with this name.
+    fn document(&self, name: &str) -> String {
+        let backend =
+            json!({"host": [self.backend.url()], "url_pattern": format!("/documents/{name}")});
+        json!({"version": 3, "endpoints": [{"endpoint": "/name", "backend": [backend]}]})
+            .to_string()
+    }
+
+    /// Publishes as the fleet's job does, with the fleet's token.
+    pub async fn publish(&self, name: &str, flags: &str, code: i32) -> Result<String> {
+        let file = self.group.dir.path().join("krakend.json");
+        std::fs::write(&file, self.document(name))?;
+        self.run_as(
+            FLEET_TOKEN,
+            &format!("config publish {} {flags}", file.display()),
+            code,
+        )
+        .await
+    }
+
+    /// Runs a command of the operator, and expects this exit code.
+    pub async fn run(&self, line: &str, code: i32) -> Result<String> {
+        self.run_as(ADMIN_TOKEN, line, code).await
+    }
+
+    async fn run_as(&self, token: &str, line: &str, code: i32) -> Result<String> {
+        let mut arguments: Vec<_> = line.split(' ').collect();
+        if !line.starts_with("nodes") && !line.contains("--fleet") {
+            arguments.extend(["--fleet", "edge"]);
+        }
+        let mut command = tokio::process::Command::from(command(&self.group, &arguments)?);
+        command.env("KRAKEND_CM_TOKEN", token).kill_on_drop(true);
+        let output = tokio::time::timeout(LIMIT, command.output())
+            .await
+            .context(line.to_owned())??;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        ensure!(
+            output.status.code() == Some(code),
+            "`{line}`: {}: {text}",
+            output.status
+        );
+        Ok(text)
+    }
+
+    /// With a file in its image that responds with `image`.
+    pub fn pod(&self, name: &str, environment: &[(&str, &str)]) -> Result<Pod> {
+        self.pod_with(name, &self.document("image"), environment)
+    }
+
+    pub fn pod_with(&self, name: &str, file: &str, environment: &[(&str, &str)]) -> Result<Pod> {
+        let dir = self.group.dir.path().join(name);
+        std::fs::create_dir(&dir)?;
+        std::fs::write(dir.join("krakend.json"), file)?;
+        std::os::unix::fs::symlink(sibling_bin_dir()?.join("krakend-node"), dir.join("krakend"))?;
+        let [public, gossip, api] = <[u16; 3]>::try_from(ports::free(3)?)
+            .ok()
+            .context("ports")?
+            .map(loopback);
+        let seeds: Vec<_> = self
+            .group
+            .managers
+            .iter()
+            .map(|it| it.nodes.to_string())
+            .collect();
+        let settings = [
+            ("SEED", seeds.join(",")),
+            ("JOIN_SECRET", SECRET.into()),
+            ("EPHEMERAL", "true".into()),
+            ("NAME", name.into()),
+            ("DATA_DIR", dir.join("data").display().to_string()),
+            ("LISTEN", public.to_string()),
+            ("GOSSIP_LISTEN", gossip.to_string()),
+            ("API_LISTEN", api.to_string()),
+            ("SAMPLE_PERIOD_S", "1".into()),
+            ("RETRY_MAX_S", "1".into()),
+        ];
+        let settings = settings
+            .into_iter()
+            .map(|(key, value)| (format!("KRAKEND_NODE_{key}"), value));
+        let own = environment
+            .iter()
+            .map(|it| (it.0.to_owned(), it.1.to_owned()));
+        let environment: Vec<_> = settings.chain(own).collect();
+        Ok(Pod {
+            process: start(&dir, &environment)?,
+            public,
+            api,
+            dir,
+            environment,
+        })
+    }
+}
+
+fn start(dir: &std::path::Path, environment: &[(String, String)]) -> Result<Process> {
+    let file = dir.join("krakend.json").display().to_string();
+    let environment: Vec<_> = environment
+        .iter()
+        .map(|it| (it.0.as_str(), it.1.as_str()))
+        .collect();
+    Process::start_with(
+        "pod",
+        &dir.join("krakend"),
+        &["run", "-c", &file],
+        &environment,
+        &dir.join("log"),
+    )
+}
+
+impl Pod {
+    pub async fn is_ready(&self) -> Result<bool> {
+        Ok(Ask::get("/readyz")
+            .send(self.api, LIMIT)
+            .await?
+            .status
+            .is_success())
+    }
+
+    pub async fn is_alive(&self) -> Result<bool> {
+        Ok(Ask::get("/livez")
+            .send(self.api, LIMIT)
+            .await?
+            .status
+            .is_success())
+    }
+
+    /// The name that its endpoint responds with.
+    pub async fn serves(&self) -> Result<String> {
+        let body = Ask::get("/name")
+            .send(self.public, LIMIT)
+            .await?
+            .ok()?
+            .json()?;
+        Ok(body["name"].as_str().context("a name")?.to_owned())
+    }
+
+    pub async fn comes_to_serve(&self, name: &str) -> Result<()> {
+        let serving = until("the pod is ready and serves", LIMIT, || async {
+            let served = self.serves().await?;
+            Ok(if served == name && self.is_ready().await? {
+                Seen::Yes(())
+            } else {
+                Seen::No(served)
+            })
+        });
+        serving
+            .await
+            .with_context(|| std::fs::read_to_string(self.process.log()).unwrap_or_default())
+    }
+
+    pub async fn comes_to_log(&self, text: &str) -> Result<()> {
+        until(text, LIMIT, || async {
+            let log = std::fs::read_to_string(self.process.log())?;
+            Ok(if log.contains(text) {
+                Seen::Yes(())
+            } else {
+                Seen::No(log)
+            })
+        })
+        .await
+    }
+
+    pub async fn stop(&mut self) -> Result<()> {
+        self.process.terminate()?;
+        self.process.wait(LIMIT).await.map(drop)
+    }
+
+    /// The same pod after its container was killed.
+    pub async fn restarted(mut self) -> Result<Self> {
+        self.process.kill().await?;
+        self.process = start(&self.dir, &self.environment)?;
+        Ok(self)
+    }
+}
