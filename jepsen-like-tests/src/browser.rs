@@ -175,10 +175,19 @@ impl Browser {
     /// # Errors
     /// There is no such thing, or something lies over it.
     pub async fn click(&self, test_id: &str) -> Result<()> {
-        let element = self.element(test_id).await?;
-        self.post(&format!("element/{element}/click"), &json!({}))
-            .await
-            .map(drop)
+        // The page may render the element anew between the lookup and the click, which WebDriver answers with 404.
+        until(&format!("{test_id} is clicked"), LIMIT, || async {
+            let element = self.element(test_id).await?;
+            let path = self.path(&format!("element/{element}/click"));
+            let response = Ask::json("POST", path, &json!({}));
+            let response = response.send(self.driver, LIMIT).await?;
+            if response.status == 404 {
+                return Ok(Seen::No("the element is stale".into()));
+            }
+            response.ok().context("WebDriver click")?;
+            Ok(Seen::Yes(()))
+        })
+        .await
     }
 
     /// The text of what has this `data-testid`, once it is there.

@@ -235,7 +235,7 @@ mod tests {
             fleets: vec![edge],
             next_cursor: None,
         });
-        let row = "edge   3      2 (1 completed)  staged  by maria  v2 rolled back  -";
+        let row = "edge   3      2 (1 serves)  staged  by maria  v2 rolled back  -";
         assert!(text.ends_with(row), "{text}");
     }
 }

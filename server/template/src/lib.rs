@@ -24,7 +24,7 @@ mod value;
 mod variable_uses;
 
 pub use error::{ErrorKind, Position, TemplateError};
-pub use functions::{UNSUPPORTED_FUNCTIONS, supported_functions, translate_regex};
+pub use functions::{MAX_REGEX_BYTES, UNSUPPORTED_FUNCTIONS, supported_functions, translate_regex};
 pub use host::{Host, Variable};
 pub use program::{Program, SourceFile};
 pub use rendering::{DerivedSecret, MissingInclude, RenderOptions, Rendering, SettingsReference};

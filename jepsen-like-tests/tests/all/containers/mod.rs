@@ -37,7 +37,7 @@ async fn a_pod_without_a_seat_serves_follows_a_rollback_and_takes_a_freed_seat()
     cluster.run("config rollback 1 --wait", 0).await?;
     waiter.comes_to_serve("one").await?;
     let output = cluster.publish("three", "--if-changed --wait", 0).await?;
-    ensure!(output.contains("unchanged"), "{output}");
+    ensure!(output.contains("does not serve it"), "{output}");
     ensure!(first.serves().await? == "one");
 
     cluster.publish("four", "--if-changed --wait", 0).await?;

@@ -94,6 +94,8 @@ impl Condition {
         output.print(&unchanged, |_| {
             if self.if_empty {
                 format!("unchanged: the fleet already has v{number}")
+            } else if was_rolled_back_by_hand(version) {
+                format!("unchanged: this content was published as v{number} and rolled back, so the fleet does not serve it")
             } else {
                 format!(
                     "unchanged: {} published this content last, as v{number}",
@@ -102,6 +104,14 @@ impl Condition {
             }
         })
     }
+}
+
+/// Whether `config rollback` left the version. A staged rollout that went back reports that outcome itself.
+pub(super) fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
+    version.status == Some(api::VersionStatus::RolledBack)
+        && version
+            .rollout_phase
+            .is_none_or(|it| it == api::RolloutPhase::Complete)
 }
 
 async fn last_of_this_token(

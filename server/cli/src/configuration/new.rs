@@ -90,6 +90,10 @@ impl Publish {
             .await?
         {
             self.condition.report(&version, output)?;
+            // An operator's rollback stands, and nodes on a later version must not count as having this one.
+            if super::condition::was_rolled_back_by_hand(&version) {
+                return Ok(());
+            }
             return self
                 .after
                 .wait_for(client, fleet, version.number, output)

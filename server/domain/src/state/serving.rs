@@ -231,8 +231,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// New nodes and failed canaries must not get a version that no node accepts. Nodes that serve something keep their order for
-    /// it, because they may still apply it, or do so after a restart.
+    /// New nodes and failed canaries must not get a version that no node accepts. Nodes that serve the version before keep their
+    /// order, because they may still apply it, or do so after a restart. Those with an outdated version get the one before.
     pub(super) fn fall_back_if_refused(&mut self, fleet: &FleetName) {
         let refused = self.state.serving_version(fleet);
         if self.state.version_status(fleet, refused) != VersionStatus::Refused
@@ -245,7 +245,7 @@ impl Transaction<'_> {
         };
         let nodes = self.state.nodes_of(fleet);
         let keeping: Vec<_> = nodes
-            .filter(|it| it.applied.is_some())
+            .filter(|it| it.applied.as_ref().is_some_and(|it| it.number >= previous))
             .map(|it| it.id)
             .collect();
         self.change_orders(fleet, |orders, generation| {

@@ -3,6 +3,7 @@
 mod answer;
 mod cached;
 mod connect;
+mod credentials;
 mod line;
 mod observed;
 mod outgoing;
@@ -25,6 +26,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 pub use answer::{AnswerBody, Listener, is_packed};
+pub use credentials::without_credentials;
 pub use line::Answering;
 pub use pool::{ExchangeError, Pool, Sent};
 
@@ -229,7 +231,9 @@ impl HttpClient {
 
     fn request(&self, hop: &Hop, body: ClientBody, asks_for_gzip: bool) -> Request<Outgoing> {
         let mut headers = hop.headers.clone();
-        headers.remove(header::HOST);
+        if let Some(credentials) = credentials::basic_authorization(&hop.uri) {
+            headers.entry(header::AUTHORIZATION).or_insert(credentials);
+        }
         match headers.entry(header::USER_AGENT) {
             Entry::Vacant(missing) => drop(missing.insert(GO)),
             // Go sends one.
@@ -260,6 +264,8 @@ impl HttpClient {
 }
 
 /// One exchange, redirects followed. The answer is as the backend sent it, or unpacked where gzip was the gateway's own wish.
+///
+/// A `Host` header replaces the host of `uri` in the request.
 pub async fn exchange(
     client: &HttpClient,
     method: Method,

@@ -9,7 +9,7 @@ use http::{HeaderValue, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
 
 use super::body::Body;
-use super::client::{AnswerBody, CallError, HttpClient, exchange, is_packed};
+use super::client::{AnswerBody, CallError, HttpClient, exchange, is_packed, without_credentials};
 use super::decode;
 use super::exchange::{Answer, NextProxy, Proxy, Request};
 use super::headers;
@@ -62,6 +62,8 @@ impl Fetch {
 
     async fn fetch(&self, mut request: Request) -> Result<Answer, CallError> {
         let deadline = request.deadline;
+        // As in Go, only a Martian modifier can replace the host.
+        request.headers.remove(header::HOST);
         let modifier = self.modifier.as_ref();
         let sent = modifier.and_then(|it| Some((it, it.change_request(&mut request)?)));
         let url = request.url.take().ok_or(CallError::NoAddress)?;
@@ -101,7 +103,7 @@ impl Fetch {
                 OnError::Hide => Bytes::new(),
                 _ => read(body).await.unwrap_or_default(),
             };
-            let asked = || format!("{} {asked}", self.name);
+            let asked = || format!("{} {}", self.name, without_credentials(asked));
             let head = (parts.status, &parts.headers);
             return self.on_error.answer(head, &text, asked);
         }

@@ -29,7 +29,9 @@ mod tests;
 
 pub use body::{Body, BodyError};
 pub(crate) use body::{ClientBody, MAX_BUFFERED_BYTES};
-pub(crate) use client::{AnswerBody, CallError, HttpClient, Listener, exchange};
+pub(crate) use client::{
+    AnswerBody, CallError, HttpClient, Listener, exchange, without_credentials,
+};
 pub use client::{Answering, ExchangeError, Pool, Sent};
 pub(crate) use escape::decode;
 pub(crate) use exchange::{

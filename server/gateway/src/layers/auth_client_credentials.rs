@@ -180,7 +180,8 @@ impl Proxy for Bearer {
 
 impl Grant {
     async fn token(&self) -> Result<Token, String> {
-        let told = |why: String| format!("{}: {why}", self.uri);
+        let told =
+            |why: String| format!("{}: {why}", crate::engine::without_credentials(&self.uri));
         if let Some(in_body) = self.in_body.get() {
             return self.ask(*in_body).await.map_err(told);
         }

@@ -10,8 +10,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::header::USER_AGENT;
 use http::{Response, StatusCode};
-use krakend_template::translate_regex;
-use regex::bytes::RegexSet;
+use krakend_template::{MAX_REGEX_BYTES, translate_regex};
+use regex::bytes::{RegexSet, RegexSetBuilder};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -93,13 +93,16 @@ impl Rules {
             return None;
         }
         let patterns = written.patterns.iter().map(|it| translate_regex(it));
-        let patterns = RegexSet::new(patterns).map_err(|error| {
-            notes.error(
-                "/patterns",
-                format!("a pattern is invalid, so KrakenD lets every bot in: {error}"),
-            );
-            notes.mark_last_as_unprotected();
-        });
+        let patterns = RegexSetBuilder::new(patterns)
+            .size_limit(MAX_REGEX_BYTES)
+            .build()
+            .map_err(|error| {
+                notes.error(
+                    "/patterns",
+                    format!("a pattern is invalid, so KrakenD lets every bot in: {error}"),
+                );
+                notes.mark_last_as_unprotected();
+            });
         let names = |names: Vec<String>| names.into_iter().map(String::into_bytes).collect();
         Some(Rules {
             allowed: names(written.allow),

@@ -37,6 +37,20 @@ const VARIABLES: [&str; 11] = [
     "resp_metadata_status",
 ];
 
+/// Identifiers that name a type, as in `type(JWT.aud) == list`.
+const TYPE_NAMES: [&str; 10] = [
+    "bool",
+    "bytes",
+    "double",
+    "int",
+    "list",
+    "map",
+    "null_type",
+    "string",
+    "type",
+    "uint",
+];
+
 /// The functions of the language.
 static LANGUAGE: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
@@ -62,7 +76,10 @@ fn translate_pattern(
     {
         let translated = translate_regex(pattern.inner());
         if regex::Regex::new(&translated).is_err() {
-            let message = format!("{:?} is no valid regular expression", pattern.inner());
+            let message = format!(
+                "{:?} is no valid regular expression, or too large",
+                pattern.inner()
+            );
             return Err(helper.new_error(argument.id, message));
         }
         *pattern = translated.into();
@@ -94,7 +111,7 @@ pub fn check(options: &Options, notes: &mut Notes) {
         {
             notes.unprotected(
                 pointer,
-                "the expression mentions no request, response or token (req_…, resp_…, JWT), so KrakenD never evaluates it",
+                "the expression mentions none of req_…, resp_… and JWT, so KrakenD never evaluates it",
             );
         }
     }
@@ -130,7 +147,8 @@ fn compiled(source: &str) -> Result<Program, String> {
     };
     let references = program.references();
     let mut unknown = references.variables().into_iter();
-    let unknown = unknown.find(|name| !VARIABLES.contains(name) && !is_bound(name));
+    let unknown = unknown
+        .find(|name| !VARIABLES.contains(name) && !TYPE_NAMES.contains(name) && !is_bound(name));
     match unknown {
         Some(name) => Err(format!(
             "{name:?} is not a known variable; use one of {}",

@@ -37,7 +37,7 @@ const CASES: &[Case] = &[
     ("pattern", "^[[:alnum:]_-]+$", &["abc_1"], &["a b", "é"]),
     ("pattern", r"^[\w-\.]+@([\w-]+\.)+[\w-]{2,4}$", &["a.b@c.de"], &["x", "é@c.de"]),
     ("pattern", r"(?i)^\bab\d{$", &["AB1{"], &["ab١{"]),
-    ("pattern", r"^\p{L}+\z", &["é"], &["1"]),
+    ("pattern", r"^[\p{L} ]{1,255}\z", &["é"], &["1"]),
 ];
 
 fn endpoint(path: &str, extra_config: &Value) -> Value {
@@ -121,7 +121,8 @@ async fn property_names_bots_and_expressions_use_go_s_regular_expressions() {
         }
     }
 
-    let checks = json!([{"check_expr": r"req_params.Id.matches(r'^[\w-.]+$')"}]);
+    let checks =
+        json!([{"check_expr": r"type(req_path) == string && req_params.Id.matches(r'^[\w-.]+$')"}]);
     let checked = endpoint("/{id}", &json!({"validation/cel": checks}));
     gateway.apply(&backend, &checked.to_string());
     for (path, is_allowed) in [("/a.b", true), ("/a+b", false)] {

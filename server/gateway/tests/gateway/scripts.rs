@@ -201,6 +201,44 @@ async fn expressions_decide_about_requests_and_answers() {
 }
 
 #[tokio::test]
+async fn martian_copies_and_replaces_the_host() {
+    let backend = Backend::start().await;
+    let group = json!({"modifier/martian": {"fifo.Group": {"modifiers": [
+        {"header.Copy": {"scope": ["request"], "from": "Host", "to": "X-Was"}},
+        {"header.Modifier": {"scope": ["request"], "name": "Host", "value": "shop.example"}},
+    ]}}});
+    let gateway = Gateway::start(&backend, &endpoint("/a", "/user", json!({}), group));
+    assert_eq!(gateway.get("/a").await.status, 200);
+    let headers = backend.last().headers;
+    assert_eq!(Vec::from_iter(headers.get_all("host")), ["shop.example"]);
+    assert_eq!(headers["x-was"], backend.address.to_string());
+}
+
+#[tokio::test]
+async fn credentials_in_a_url_are_sent_as_basic_authentication_and_appear_in_no_error() {
+    let backend = Backend::start().await;
+    backend.says("/broken", 500, "application/json", "{}");
+    let host = format!("http://svc:p%40ss@{}", backend.address);
+    let backends =
+        json!([{"url_pattern": "/broken", "host": [host], "disable_host_sanitize": true}]);
+    let document = json!({
+        "version": 3, "extra_config": {"router": {"return_error_msg": true}},
+        "endpoints": [{"endpoint": "/a", "timeout": "20s", "backend": backends}],
+    });
+    let gateway = Gateway::unconfigured();
+    gateway.apply_document(&document.to_string());
+    let error = String::from_utf8(gateway.get("/a").await.body.to_vec()).unwrap();
+    assert!(
+        error.contains("/broken") && !error.contains("svc:"),
+        "{error}"
+    );
+    assert_eq!(
+        backend.last().headers["authorization"],
+        "Basic c3ZjOnBAc3M="
+    );
+}
+
+#[tokio::test]
 async fn martian_changes_what_a_backend_is_asked_and_what_it_says() {
     let backend = Backend::start().await;
     let group = json!({"modifier/martian": {"fifo.Group": {"modifiers": [

@@ -27,6 +27,8 @@ pub struct Cached(Mutex<Seen>);
 struct Seen {
     /// When to look again.
     next: Option<Instant>,
+    /// The state's generation when it was examined: a rollback right after a publication must not get the earlier target.
+    generation: u64,
     alarms: Vec<api::Alarm>,
     back: BTreeMap<FleetName, u64>,
     well: BTreeSet<FleetName>,
@@ -51,7 +53,8 @@ pub fn well(api: &Api, state: &ClusterState) -> BTreeSet<FleetName> {
 fn seen<T>(api: &Api, state: &ClusterState, take: fn(&Seen) -> T) -> T {
     let mut cached = (api.shared.health.0.lock()).unwrap_or_else(PoisonError::into_inner);
     let began = Instant::now();
-    if cached.next.is_none_or(|next| began >= next) {
+    let generation = state.meta().generation;
+    if generation > cached.generation || cached.next.is_none_or(|next| began >= next) {
         let now = clock::now_ms();
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
         let read = |version: &_| endpoints.borrow_mut().of(version);
@@ -66,6 +69,7 @@ fn seen<T>(api: &Api, state: &ClusterState, take: fn(&Seen) -> T) -> T {
         let pause = Duration::from_secs(1).max(began.elapsed() * PART);
         *cached = Seen {
             next: Some(began + pause),
+            generation,
             alarms,
             back: health.back,
             well: health.well,

@@ -7,7 +7,7 @@ const TYPES: &[(u16, &str)] = &[
         "bad-consistency bad-cursor bad-event-id bad-fleet-name bad-gossip-key bad-id bad-idempotency-key \
          bad-if-match bad-index bad-limits bad-log-level bad-max-uses bad-name bad-order bad-parent \
          bad-precondition bad-query bad-range bad-request bad-role bad-secret bad-step bad-time bad-timeout \
-         bad-top bad-ttl bad-wait index-ahead malformed message-too-long no-such-fleet",
+         bad-top bad-ttl bad-wait index-ahead malformed message-too-long no-such-fleet token-provisioned",
     ),
     (401, "bad-token unauthenticated"),
     (403, "cross-site forbidden outside-scope"),

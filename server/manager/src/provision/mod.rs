@@ -26,7 +26,7 @@ const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// A licence may be refused only because another manager could not be asked, or because it is not valid yet.
 const LICENSE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The `created_by` of the tokens that are managed here.
-const TOKEN_AUTHOR: &str = "fleet_token_file";
+pub const TOKEN_AUTHOR: &str = "fleet_token_file";
 
 /// The inputs as they were last read.
 pub struct Provision {
@@ -123,7 +123,7 @@ pub async fn run(
     Ok(())
 }
 
-/// Creates the missing fleets and tokens, and revokes a fleet's tokens that its file no longer has.
+/// Creates the missing fleets and tokens, and revokes the tokens that no file has any more.
 fn plan(state: &ClusterState, inputs: &Inputs) -> Vec<Command> {
     let with_secret = inputs.join_secrets.iter().map(|it| &it.0);
     let fleets: BTreeSet<_> = with_secret
@@ -154,21 +154,10 @@ fn plan(state: &ClusterState, inputs: &Inputs) -> Vec<Command> {
             });
         }
     }
-    let is_replaced = |token: &&TokenRecord| {
-        let bound = state.token_scope(token.id).map_or(&[][..], |it| &it.fleets);
-        let mut of_its_fleet = inputs
-            .fleet_tokens
-            .iter()
-            .filter(|it| bound.contains(&it.0))
-            .peekable();
+    let replaced = state.tokens().filter(|token| {
         token.created_by == TOKEN_AUTHOR
-            && of_its_fleet.peek().is_some()
-            && of_its_fleet.all(|it| it.1 != token.sha256)
-    };
-    let replaced = state
-        .tokens()
-        .filter(|_| !inputs.fleet_tokens.is_empty())
-        .filter(is_replaced);
+            && inputs.fleet_tokens.iter().all(|it| it.1 != token.sha256)
+    });
     commands.extend(replaced.map(|token| Command::RevokeToken {
         id: token.id,
         by: TOKEN_AUTHOR.into(),
@@ -211,7 +200,14 @@ mod tests {
     fn a_fleet_and_its_token_are_created_once_and_a_replaced_token_is_revoked() {
         let mut group = Group::begun(GatewayKind::Embedded);
         let edge: FleetName = "edge".parse().expect("a name");
-        for (values, steps) in [(&[1][..], 2), (&[1], 0), (&[2, 1], 1), (&[2], 1)] {
+        for (values, steps) in [
+            (&[1][..], 2),
+            (&[1], 0),
+            (&[], 1),
+            (&[1], 1),
+            (&[2, 1], 1),
+            (&[2], 1),
+        ] {
             let inputs = Inputs {
                 fleet_tokens: values
                     .iter()

@@ -16,7 +16,7 @@ mod regex_syntax;
 mod regexes;
 mod text;
 
-pub use regex_syntax::translate_regex;
+pub use regex_syntax::{MAX_REGEX_BYTES, translate_regex};
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

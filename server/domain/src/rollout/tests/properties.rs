@@ -177,6 +177,9 @@ proptest! {
             }
             if world.active().is_empty() {
                 world.join(0);
+            } else if rollout.members().next().is_none() {
+                // Its only node was left out, and it never completes on none.
+                world.join(nodes);
             }
             let action = [Action::Resume, Action::Approve].into_iter().find(|it| rollout.allows(*it));
             if let Some(action) = action {
@@ -188,7 +191,8 @@ proptest! {
         prop_assert!(world.rollout().is_over(), "{:?}", world.rollout());
         (0..nodes).for_each(|number| world.join(number));
         world.obey();
-        prop_assert_eq!(world.serving(), vec![world.state.serving_version(&fleet()); nodes]);
+        let expected = vec![world.state.serving_version(&fleet()); world.active().len().max(nodes)];
+        prop_assert_eq!(world.serving(), expected);
         world.fail_over();
     }
 }

@@ -78,6 +78,21 @@ fn a_version_that_passed_its_rollout_is_advised_however_briefly_it_served() {
 }
 
 #[test]
+fn a_node_that_missed_a_rollback_gets_it_although_the_newest_version_is_refused() {
+    let mut world = World::new(2, None);
+    world.publish(2, How::default()).expect("published");
+    world.obey();
+    world.stop(1);
+    world.publish(1, back_to(1)).expect("rolled back");
+    world.obey();
+    world.publish(4, How::default()).expect("published");
+    world.refuse_all();
+    world.join(1);
+    let node = world.state.node(id(1)).expect("a node");
+    assert_eq!(world.state.order(node).version, 3);
+}
+
+#[test]
 fn new_nodes_and_failed_canaries_get_the_last_version_that_nodes_accepted() {
     let mut world = World::new(2, None);
     world.publish(2, How::default()).expect("published");

@@ -80,6 +80,9 @@ impl Hop {
                 .iter()
                 .for_each(|name| drop(self.headers.remove(name)));
         }
+        if uri.authority() != self.uri.authority() {
+            self.headers.remove(header::HOST);
+        }
         self.refer(from, &uri);
         self.uri = uri;
         Ok(self)

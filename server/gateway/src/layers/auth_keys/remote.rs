@@ -128,7 +128,7 @@ impl RemoteSet {
     ) -> impl Future<Output = Result<KeySet, String>> + Send + 'static {
         let (client, uri, log) = (self.client.clone(), self.uri.clone(), log.clone());
         async move {
-            let told = |why: String| format!("{uri}: {why}");
+            let told = |why: String| format!("{}: {why}", crate::engine::without_credentials(&uri));
             download(&client, uri.clone(), &log).await.map_err(told)
         }
     }

@@ -47,6 +47,8 @@ fn call(lua: &Lua, args: Args) -> mlua::Result<LuaAnswer> {
             let method = method.map_err(|_| raise(lua, "this is not an HTTP method"))?;
             if let Some(Value::Table(given)) = args.get(3) {
                 headers = given_headers(lua, given)?;
+                // Go takes the host from the URL.
+                headers.remove(http::header::HOST);
             }
             (method, ClientBody::full(text(lua, &args, 2)?.into()))
         }

@@ -19,6 +19,9 @@ impl Modifier {
         };
         let mut body = None;
         self.request(&mut sent, &mut body);
+        if sent.headers.get(HOST).is_some_and(HeaderValue::is_empty) {
+            sent.headers.remove(HOST);
+        }
         if let Some(body) = body {
             request.body = ClientBody::full(body);
         }
@@ -37,6 +40,10 @@ impl Modifier {
                 url_query::set(&mut query, name.clone(), value.clone());
                 let changed = url_query::with(&sent.url, &url_query::encoded(&query));
                 sent.url = changed.unwrap_or_else(|| sent.url.clone());
+            }
+            Step::CopyHeader { from, to } if from == HOST => {
+                let host = sent.host();
+                sent.headers.insert(to, host);
             }
             Step::SetUrl(parts) => {
                 let changed = parts.put_into(&sent.url);
@@ -104,11 +111,24 @@ impl Modifier {
     }
 }
 
+impl Sent {
+    /// The `Host` header that the backend gets.
+    fn host(&self) -> HeaderValue {
+        let authority = self.url.authority().map_or("", Authority::as_str);
+        let of_url = || HeaderValue::from_str(authority.rsplit('@').next()?).ok();
+        let host = self.headers.get(HOST).cloned().or_else(of_url);
+        host.unwrap_or(HeaderValue::from_static(""))
+    }
+}
+
 impl Step {
     fn change_headers(&self, headers: &mut HeaderMap) {
         match self {
             Step::SetHeader(name, value) => {
                 headers.insert(name, value.clone());
+            }
+            Step::AddHeader(name, value) if name == HOST => {
+                headers.entry(name).or_insert(value.clone());
             }
             Step::AddHeader(name, value) => {
                 headers.append(name, value.clone());
@@ -137,6 +157,7 @@ impl Condition {
     /// `headers` are those of the message that is changed.
     fn holds(&self, headers: &HeaderMap, sent: &Sent) -> bool {
         match self {
+            Condition::Header(name, value) if name == HOST => sent.host() == value.as_str(),
             Condition::Header(name, value) => {
                 let mut values = headers.get_all(name).iter();
                 values.any(|it| it.as_bytes() == value.as_bytes())

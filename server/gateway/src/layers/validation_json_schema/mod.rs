@@ -47,7 +47,11 @@ pub fn wrap(schema: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy,
 /// Compiles with KrakenD's formats and Go's regular expressions. Nothing is fetched: a schema must contain all that it refers to.
 fn compile(schema: &Value) -> Result<Schema, String> {
     let mut options = jsonschema::options()
-        .with_pattern_options(PatternOptions::regex().syntax(PatternSyntax::Engine))
+        .with_pattern_options(
+            PatternOptions::regex()
+                .size_limit(krakend_template::MAX_REGEX_BYTES)
+                .syntax(PatternSyntax::Engine),
+        )
         .without_content_media_type_support("application/json");
     for encoding in ["base16", "base32", "base32hex", "base64", "base64url"] {
         options = options.without_content_encoding_support(encoding);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use krakend_template::translate_regex;
-use regex::Regex;
+use krakend_template::{MAX_REGEX_BYTES, translate_regex};
+use regex::RegexBuilder;
 use serde_json::Value;
 
 /// The patterns as written, by their translation.
@@ -31,7 +31,12 @@ pub(super) fn translate(schema: &Value) -> Result<(Value, OriginalPatterns), Str
         originals.insert(translation.clone(), pattern.to_owned());
         translation
     });
-    match originals.iter().find(|(it, _)| Regex::new(it).is_err()) {
+    match originals.iter().find(|(it, _)| {
+        RegexBuilder::new(it)
+            .size_limit(MAX_REGEX_BYTES)
+            .build()
+            .is_err()
+    }) {
         Some((_, pattern)) => Err(format!(
             "the schema's pattern {pattern:?} is not valid in Go's syntax, which has no lookaround and no backreferences"
         )),
