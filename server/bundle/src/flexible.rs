@@ -5,8 +5,8 @@ use std::{fmt, io};
 
 use krakend_redact::{is_secret_name, may_name_secret};
 use krakend_template::{
-    ErrorKind, Host, Position, Program, RenderOptions, SettingsReference, SourceFile,
-    TemplateError, Variable, VariableUses,
+    ComparedValues, ErrorKind, Host, Position, Program, RenderOptions, SettingsReference,
+    SourceFile, TemplateError, Variable, VariableUses,
 };
 use serde_json::Value;
 
@@ -164,6 +164,15 @@ impl Flexible {
 
     pub fn variable_uses(&self) -> VariableUses {
         self.program.variable_uses()
+    }
+
+    pub(crate) fn compared_values(&self) -> ComparedValues {
+        self.program.compared_values()
+    }
+
+    /// The parsed settings files.
+    pub(crate) fn settings(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.settings.iter()
     }
 
     /// The path of the file that `include name` reads.

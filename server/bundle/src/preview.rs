@@ -21,11 +21,8 @@ use crate::markers::{
 };
 use crate::preview_document::MarkedText;
 use crate::references::{Part, is_name, parts};
-use crate::required_variables::Probe;
+use crate::required_variables::{Assignment, Probe};
 use crate::{Kind, Reference};
-
-/// Each costs up to three more renderings.
-const MAX_PROBED_VARIABLES: usize = 256;
 
 /// A template cannot be published.
 #[derive(Debug, thiserror::Error)]
@@ -268,21 +265,19 @@ impl<'p> Previewer<'p> {
             );
             is_name(name) && !is_printed && !self.known.contains_key(*name)
         };
-        let candidates: Vec<&String> = read.difference(&required).filter(is_unknown).collect();
+        let candidates = read.difference(&required).filter(is_unknown);
+        let candidates: Vec<&str> = candidates.map(String::as_str).collect();
         if !candidates.is_empty() {
             let probe = Probe {
+                flexible: self.flexible,
                 text: &rendered.text,
                 document: &Format::Json.parse(&document)?,
                 shows_defaults: way == Unknown::UnsetPlaceholder,
-                render_with: &|name, value| self.render_with(way, &options, name, value),
+                render: &|changed| self.render_with(way, &options, changed),
                 parse: &|text| Format::Json.parse(&self.document(text).ok()?).ok(),
             };
-            let is_repeatable = probe.is_repeatable();
-            let probed = candidates.into_iter().take(MAX_PROBED_VARIABLES);
-            let found = probed.filter(|name| {
-                (is_repeatable && probe.is_transformed(name)) || probe.enables_protection(name)
-            });
-            required.extend(found.cloned().collect::<Vec<_>>());
+            let found = probe.required(&candidates);
+            required.extend(found);
         }
         Ok(Preview {
             required_on_nodes: Some(required),
@@ -312,20 +307,16 @@ impl<'p> Previewer<'p> {
         marked.to_json()
     }
 
-    /// The preview's text if the variable `changed` had this value.
+    /// The preview's text with the `changed` values.
     fn render_with(
         &self,
         way: Unknown,
         options: &RenderOptions,
-        changed: &str,
-        value: &str,
+        changed: &Assignment<'_>,
     ) -> Option<String> {
-        let mut variables = |name: &str| {
-            if name == changed {
-                Variable::Plain(value.to_owned())
-            } else {
-                self.variable(name, way)
-            }
+        let mut variables = |name: &str| match changed.get(name) {
+            Some(value) => Variable::Plain((*value).to_owned()),
+            None => self.variable(name, way),
         };
         let rendered = self.flexible.render(self.files, &mut variables, options);
         rendered.ok().map(|it| it.text)

@@ -1,44 +1,143 @@
 //! Finds the variables that must be set on a node although the preview has no placeholder for them, by rendering with test values.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use krakend_document::missing_protections;
 use serde_json::Value;
+
+use crate::Flexible;
 
 /// Values that survive conversion to a number or from JSON, and that no template is likely to contain.
 const PROBE: &str = "73019";
 const OTHER_PROBE: &str = "84620";
 
-/// The preview of a template, and the means to render it with one variable changed.
+/// Each costs at least three more renderings. Further variables are required without a test.
+const MAX_PROBED_VARIABLES: usize = 256;
+/// Bounds the renderings in which several variables are set together.
+const MAX_COMBINATIONS: usize = 256;
+/// Bounds the total output of the renderings that try words from the settings and from unrelated calls.
+const MAX_GUESSED_BYTES: usize = 32 << 20;
+/// A longer string in the settings is not the name of a stage or a switch.
+const MAX_WORD_BYTES: usize = 40;
+
+/// Values by variable name.
+pub(crate) type Assignment<'a> = BTreeMap<&'a str, &'a str>;
+
+/// The preview of a template, and the means to render it with some variables changed.
 pub(crate) struct Probe<'p> {
+    pub flexible: &'p Flexible,
     /// The preview as it was rendered.
     pub text: &'p str,
     pub document: &'p Value,
     /// Whether the preview treats placeholders as unset variables, and so shows the template's defaults.
     pub shows_defaults: bool,
-    pub render_with: &'p dyn Fn(&str, &str) -> Option<String>,
+    pub render: &'p dyn Fn(&Assignment<'_>) -> Option<String>,
     pub parse: &'p dyn Fn(&str) -> Option<Value>,
 }
 
 impl Probe<'_> {
-    /// Whether the template gives the same text twice. Otherwise a changed text says nothing about a variable.
-    pub fn is_repeatable(&self) -> bool {
-        (self.render_with)("", "").as_deref() == Some(self.text)
+    /// The `candidates` that would silently change a value or drop a protection if they were unset.
+    pub fn required(&self, candidates: &[&str]) -> BTreeSet<String> {
+        let (probed, untested) = candidates.split_at(candidates.len().min(MAX_PROBED_VARIABLES));
+        let compared = self.flexible.compared_values();
+        let values_of = |name: &str| -> Vec<&str> {
+            let literals = compared.by_variable.get(name).into_iter().flatten();
+            literals.map(String::as_str).chain([PROBE]).collect()
+        };
+        let mut words = BTreeSet::new();
+        for (name, value) in self.flexible.settings() {
+            words.insert(name.as_str());
+            collect_words(value, &mut words);
+        }
+        let guesses = compared.literals.iter().map(String::as_str).chain(words);
+        let guesses = guesses.take(MAX_GUESSED_BYTES / (self.text.len() * probed.len()).max(1));
+        let guesses: Vec<&str> = guesses.collect();
+        // Unless the template gives the same text twice, a changed text says nothing about a variable.
+        let is_repeatable = (self.render)(&Assignment::new()).as_deref() == Some(self.text);
+        let mut required: BTreeSet<&str> = untested.iter().copied().collect();
+        for &name in probed {
+            let mut values = values_of(name).into_iter().chain(guesses.iter().copied());
+            if (is_repeatable && self.is_transformed(name))
+                || values.any(|value| !self.added_protections(&[(name, value)].into()).is_empty())
+            {
+                required.insert(name);
+            }
+        }
+        let choices: Vec<_> = probed.iter().map(|&it| (it, values_of(it))).collect();
+        if choices.len() > 1 && required.len() < candidates.len() {
+            for assignment in combinations(&choices) {
+                required.extend(self.jointly_protecting(&assignment));
+            }
+        }
+        required.into_iter().map(str::to_owned).collect()
     }
 
-    /// Whether leaving the variable unset would silently drop a protection.
-    pub fn enables_protection(&self, name: &str) -> bool {
-        let document = (self.render_with)(name, PROBE).and_then(|text| (self.parse)(&text));
-        document.is_some_and(|it| !missing_protections(&it, self.document).is_empty())
+    /// The variables of `assignment` without which one of the protections that it adds is gone.
+    fn jointly_protecting<'a>(&self, assignment: &Assignment<'a>) -> Vec<&'a str> {
+        let added = self.added_protections(assignment);
+        if added.is_empty() {
+            return Vec::new();
+        }
+        let is_needed = |name: &&str| {
+            let mut others = assignment.clone();
+            others.remove(name);
+            !added.is_subset(&self.added_protections(&others))
+        };
+        assignment.keys().copied().filter(is_needed).collect()
+    }
+
+    /// The protections that the preview lacks and a rendering with these values has.
+    fn added_protections(&self, assignment: &Assignment<'_>) -> BTreeSet<String> {
+        let text = (self.render)(assignment).filter(|text| text != self.text);
+        let document = text.and_then(|text| (self.parse)(&text));
+        let added = document.map(|it| missing_protections(&it, self.document));
+        added.into_iter().flatten().collect()
+    }
+
+    fn render_with(&self, name: &str, value: &str) -> Option<String> {
+        (self.render)(&[(name, value)].into())
     }
 
     /// Whether the variable's value reaches the text in another form. After `b64enc` or `trunc` the text changes when the variable
     /// is empty instead; after `int` or `fromJson` it has a zero value where a number would stand.
-    pub fn is_transformed(&self, name: &str) -> bool {
-        let probed = (self.render_with)(name, PROBE);
+    fn is_transformed(&self, name: &str) -> bool {
+        let probed = self.render_with(name, PROBE);
         if !self.shows_defaults {
-            return probed != (self.render_with)(name, OTHER_PROBE);
+            return probed != self.render_with(name, OTHER_PROBE);
         }
-        (self.render_with)(name, "").as_deref() != Some(self.text)
+        self.render_with(name, "").as_deref() != Some(self.text)
             || probed.is_some_and(|it| has_zero_for_probe(self.text, &it))
+    }
+}
+
+/// Assignments of one value to every variable, up to [`MAX_COMBINATIONS`].
+fn combinations<'a>(choices: &[(&'a str, Vec<&'a str>)]) -> impl Iterator<Item = Assignment<'a>> {
+    let counts = choices.iter().map(|(_, values)| values.len());
+    let total = counts.fold(1, usize::saturating_mul);
+    (0..total.min(MAX_COMBINATIONS)).map(move |mut number| {
+        let mut assignment = Assignment::new();
+        for (name, values) in choices {
+            assignment.insert(name, values[number % values.len()]);
+            number /= values.len();
+        }
+        assignment
+    })
+}
+
+/// Adds the keys and short strings of a setting. A variable may select one, as in `index .stages (env "STAGE")`.
+fn collect_words<'v>(value: &'v Value, words: &mut BTreeSet<&'v str>) {
+    match value {
+        Value::String(text) if text.len() <= MAX_WORD_BYTES && !text.contains('/') => {
+            words.insert(text);
+        }
+        Value::Array(items) => items.iter().for_each(|item| collect_words(item, words)),
+        Value::Object(members) => {
+            for (key, member) in members {
+                words.insert(key);
+                collect_words(member, words);
+            }
+        }
+        _ => {}
     }
 }
 

@@ -84,7 +84,7 @@ struct TemplateMachine<'m> {
 }
 
 /// A document into whose text values were pasted.
-struct Pasted {
+struct PastedDocument {
     document: Value,
     /// Each with its reference.
     secrets: BTreeMap<String, String>,
@@ -93,7 +93,7 @@ struct Pasted {
 impl TemplateMachine<'_> {
     /// Pastes the values that reach beyond their reference into the JSON text, as KrakenD does: `a","b` is two items of a list.
     /// `None` if there are none, or if the result is no JSON; a quote is then part of its value.
-    fn paste(&self, document: &[u8], manifest: &Manifest) -> Option<Pasted> {
+    fn paste(&self, document: &[u8], manifest: &Manifest) -> Option<PastedDocument> {
         let original = std::str::from_utf8(document).ok()?;
         let mut text = original.to_owned();
         let mut secrets = BTreeMap::new();
@@ -126,7 +126,7 @@ impl TemplateMachine<'_> {
             }
         }
         let document = (text != original).then(|| serde_json::from_str(&text).ok())??;
-        Some(Pasted { document, secrets })
+        Some(PastedDocument { document, secrets })
     }
 
     fn value_or_default(&self, reference: &Reference<'_>, manifest: &Manifest) -> Option<Given> {

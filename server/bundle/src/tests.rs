@@ -370,6 +370,53 @@ fn a_variable_that_switches_a_protection_on_is_required() {
 }
 
 #[test]
+fn a_variable_is_required_whichever_value_switches_a_protection_on() {
+    let guarded = |before: &str, condition: &str| {
+        let validator = r#""auth/validator": {"alg": "RS256"}"#;
+        with_namespaces(&format!(
+            "{before}{{{{ if {condition} }}}}{validator}{{{{ end }}}}"
+        ))
+    };
+    for (before, condition, required) in [
+        ("", r#"eq (env "X") "prod""#, &["X"][..]),
+        ("", r#"env "X" | lower | hasPrefix "prod""#, &["X"]),
+        ("", r#"has (env "X") (list "test" "prod")"#, &["X"]),
+        ("", r#"eq (atoi (env "X")) 2"#, &["X"]),
+        ("", r#"index .hosts (env "X")"#, &["X"]),
+        (
+            r#"{{ $x := env "X" | default "dev" }}"#,
+            r#"eq $x "prod""#,
+            &["X"],
+        ),
+        (
+            r#"{{ $d := dict "s" (env "X") }}"#,
+            r#"eq $d.s "prod""#,
+            &["X"],
+        ),
+        (
+            r#"{{ if eq (env "LOG") "debug" }} {{ end }}"#,
+            r#"and (eq (env "X") "prod") (eq (env "Y") "eu") (env "Z")"#,
+            &["X", "Y", "Z"],
+        ),
+        // Unset, it leaves the protection on.
+        ("", r#"ne (env "X") "dev""#, &[]),
+    ] {
+        let published = publish(&guarded(before, condition), &[]).expect(condition);
+        let found = published
+            .preview
+            .required_on_nodes
+            .clone()
+            .expect(condition);
+        assert_eq!(Vec::from_iter(found), required, "{condition}");
+        assert_eq!(
+            published.on(&[]).is_ok(),
+            required.is_empty(),
+            "{condition}"
+        );
+    }
+}
+
+#[test]
 fn a_value_that_reaches_beyond_its_reference_is_read_as_krakend_reads_it() {
     let main =
         r#"{"deny": ["{{ env "F" }}"], "n": {{ env "N" }}, "quoted": {{ env "Q" | quote }}}"#;

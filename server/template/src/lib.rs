@@ -9,6 +9,7 @@
 //! the limits and the differences from Go.
 
 mod budget;
+mod compared_values;
 mod context;
 mod error;
 mod executor;
@@ -23,6 +24,7 @@ mod secrets;
 mod value;
 mod variable_uses;
 
+pub use compared_values::ComparedValues;
 pub use error::{ErrorKind, Position, TemplateError};
 pub use functions::{MAX_REGEX_BYTES, UNSUPPORTED_FUNCTIONS, supported_functions, translate_regex};
 pub use host::{Host, Variable};

@@ -6,7 +6,9 @@ use crate::context::Context;
 use crate::executor::Executor;
 use crate::named_inputs::NamedInputs;
 use crate::parse::{self, Definitions};
-use crate::{Host, RenderOptions, Rendering, SettingsReference, TemplateError, VariableUses};
+use crate::{
+    ComparedValues, Host, RenderOptions, Rendering, SettingsReference, TemplateError, VariableUses,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {
@@ -53,6 +55,11 @@ impl Program {
     /// The variables that any of the templates reads, found without rendering.
     pub fn variable_uses(&self) -> VariableUses {
         VariableUses::collect(&self.definitions)
+    }
+
+    /// The literals that any of the templates compares variables with.
+    pub fn compared_values(&self) -> ComparedValues {
+        ComparedValues::collect(&self.definitions)
     }
 
     /// The names that any of the templates gives `include` as literals.

@@ -114,7 +114,7 @@ impl VariableUses {
 }
 
 /// Flattens parentheses around the first command: `(a | b) | c` has the stages of `a | b | c`.
-fn stages(pipeline: &PipeNode) -> Stages<'_> {
+pub(crate) fn stages(pipeline: &PipeNode) -> Stages<'_> {
     let mut result = Stages::new();
     for command in &pipeline.commands {
         match &command.args[..] {
@@ -153,7 +153,7 @@ fn printed_lookup(pipeline: &PipeNode) -> Option<Lookup<'_>> {
 }
 
 /// The variable's name, if the stages are exactly `env "X"` or `"X" | env`.
-fn literal_name<'a>(stages: &[&'a [Expr]]) -> Option<&'a str> {
+pub(crate) fn literal_name<'a>(stages: &[&'a [Expr]]) -> Option<&'a str> {
     match *stages {
         [[function, Expr::String(_, name)]] | [[Expr::String(_, name)], [function]] => {
             is_function(function, &["env"]).then_some(name)
@@ -172,6 +172,6 @@ fn default_text(literal: &Expr) -> Option<String> {
     }
 }
 
-fn is_function(operand: &Expr, names: &[&str]) -> bool {
+pub(crate) fn is_function(operand: &Expr, names: &[&str]) -> bool {
     matches!(operand, Expr::Identifier(_, name) if names.contains(&name.as_str()))
 }

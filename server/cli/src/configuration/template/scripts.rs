@@ -19,6 +19,14 @@ pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
         .into_iter()
         .map(|(path, _)| path.to_owned());
     let mut paths: BTreeSet<String> = literal.collect();
+    let has_key_set = text.contains(KEY_SET_OPTION);
+    // A key set's default stands inside an action, apart from its option.
+    let json_files = text.split(['"', '`']).filter(|it| it.ends_with(".json"));
+    paths.extend(
+        json_files
+            .filter(|it| has_key_set && holds_keys(dir, it))
+            .map(str::to_owned),
+    );
     let text = without_actions(text);
     for (pattern, is_key_set) in quoted_paths(&text) {
         let Some((prefix, _)) = pattern.split_once(ACTION) else {
@@ -107,6 +115,10 @@ mod tests {
                 &["lua/dev.lua", "top.lua"],
             ),
             (r#"{{ $script := "top.lua" }}"#, &["top.lua"]),
+            (
+                r#""jwk_local_path": {{ env "K" | default "prod.json" | quote }}"#,
+                &["prod.json"],
+            ),
             (
                 r#""jwk_local_path": "/etc/krakend/{{ env "S" }}.json""#,
                 &["/etc/krakend/prod.json"],
