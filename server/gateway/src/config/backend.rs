@@ -7,6 +7,7 @@ use super::model::{AllowList, Backend, Discovery, Encoding, Endpoint, OutputEnco
 use super::paths::{UrlPattern, clean_host, is_address, is_meant, is_sequential, parameters};
 use super::response_filters;
 use super::service::Inherited;
+use super::token_rules;
 use super::unfilled::variable_in;
 use super::walk::{Object, Walk};
 use crate::layers::{Level, proxy_sequential};
@@ -25,6 +26,7 @@ pub fn read(
 ) -> Backend {
     walk.check_keys(object, &BACKEND);
     let extra = extra::read_inner(walk, object, Level::Backend);
+    token_rules::check_backend(walk, object);
     if endpoint.output_encoding == OutputEncoding::NoOp {
         response_filters::check_no_op_backend(walk, object);
     } else {

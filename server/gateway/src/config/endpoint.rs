@@ -8,7 +8,7 @@ use super::model::{AllowList, Encoding, Endpoint, OutputEncoding};
 use super::paths::{Flaw, flaw};
 use super::service::Inherited;
 use super::walk::{Object, Walk};
-use super::{backend, extra, response_filters, routes};
+use super::{backend, extra, response_filters, routes, token_rules};
 use crate::layers::{Level, proxy};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
@@ -29,6 +29,7 @@ const RESERVED: [&str; 3] = ["__debug", "__echo", "__health"];
 pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Option<Endpoint> {
     walk.check_keys(object, &ENDPOINT);
     let extra = extra::read_inner(walk, object, Level::Endpoint);
+    token_rules::check_endpoint(walk, object);
     let method = read_method(walk, object);
     let is_routed = METHODS.contains(&method.as_str());
     let path = read_path(walk, object)?;

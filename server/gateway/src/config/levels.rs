@@ -188,7 +188,7 @@ static PLUGIN: Level = Level {
     keys: &[key("folder", Text, Full), key("pattern", Text, Full)],
 };
 
-static TLS: Level = Level {
+pub static TLS: Level = Level {
     name: "tls",
     keys: &[
         key("disabled", Flag, Full),

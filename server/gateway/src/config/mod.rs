@@ -27,6 +27,8 @@ mod routes;
 mod service;
 mod source;
 mod synonyms;
+mod tls_keys;
+mod token_rules;
 mod transport;
 mod unfilled;
 mod walk;

@@ -9,7 +9,7 @@ use krakend_document::{ALIASES, Syntax, is_protecting, short_namespace};
 
 use super::nearest::did_you_mean;
 use super::walk::{Object, Walk, is_comment, is_inert};
-use super::{old_names, protections, synonyms};
+use super::{old_names, protections, synonyms, tls_keys};
 
 /// Those of the community edition that have one name only, and two that every edition takes as documentation.
 static WITHOUT_ALIAS: [&str; 9] = [
@@ -248,7 +248,9 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
             let message = format!("{message}; run this fleet on KrakenD Enterprise");
             walk.doubtful("enterprise-namespace", pointer, message);
         }
-    } else if !synonyms::check_namespace(walk, "unknown-namespace", extra, name) {
+    } else if !synonyms::check_namespace(walk, "unknown-namespace", extra, name)
+        && !tls_keys::check_ignored(walk, "unknown-namespace", extra, name)
+    {
         let meant = meant(walk, name);
         let message = unknown(name, meant, level);
         ignored(

@@ -33,6 +33,10 @@ impl Scope {
         }
     }
 
+    pub fn is_service(&self) -> bool {
+        self.pointer_length == 0
+    }
+
     pub fn endpoint(endpoint: &Object<'_>) -> Self {
         let method = endpoint.text("method").unwrap_or_else(|| "GET".to_owned());
         let name = format!("{} {}", method.to_uppercase(), path(endpoint, "endpoint"));

@@ -113,7 +113,7 @@ fn check_expressions(walk: &mut Walk, object: &Object<'_>) {
 }
 
 /// The pointer and options of a namespace, under whichever of its names counts.
-fn namespace<'v>(object: &Object<'v>, short: &str) -> Option<(String, &'v Value)> {
+pub fn namespace<'v>(object: &Object<'v>, short: &str) -> Option<(String, &'v Value)> {
     let extra = object.object("extra_config")?;
     let mut members = extra.map.iter();
     let (name, options) =

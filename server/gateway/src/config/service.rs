@@ -14,7 +14,7 @@ use super::protections::Scope;
 use super::routes::{RouteConflicts, clean_routes};
 use super::unfilled::variable_in;
 use super::walk::{Object, Walk};
-use super::{backend, endpoint, extra, transport};
+use super::{backend, endpoint, extra, tls_keys, transport};
 use crate::engine::RouteTable;
 use crate::server::TlsSettings;
 
@@ -39,7 +39,9 @@ pub struct Inherited {
 /// Reads the service. `None` when there is nothing to build on; the walk then holds the errors.
 pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
     let root = Object::new(value, String::new())?;
+    walk.has_mtls = tls_keys::has_mtls(&root);
     walk.check_keys(&root, &SERVICE);
+    tls_keys::check_sections(walk, &root);
     let is_secure = check_tls(walk, &root);
     let (mut router, extra) = extra::read_service(walk, &root);
     router.has_debug = root.boolean("debug_endpoint");

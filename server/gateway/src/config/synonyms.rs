@@ -67,7 +67,7 @@ static NAMESPACES: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
 });
 
 /// Lower case, without separators.
-fn normalize(name: &str) -> String {
+pub fn normalize(name: &str) -> String {
     name.replace(['/', '.', '_', '-', ':', ' '], "")
         .to_lowercase()
 }

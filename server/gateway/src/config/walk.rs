@@ -15,6 +15,7 @@ use super::{
     old_names,
     protections::{self, Scope},
     report::{Report, Strictness},
+    tls_keys,
 };
 
 /// Names for which a near one is looked for: that takes longer than everything else.
@@ -27,6 +28,8 @@ pub struct Walk {
     pub(super) syntax: Syntax,
     /// The service, endpoint or backend that is being read.
     pub(super) scope: Scope,
+    /// Whether the service demands client certificates.
+    pub(super) has_mtls: bool,
     /// What a lenient walk let pass though the engine cannot do it.
     pub unsupported: Vec<String>,
     advised: HashMap<(&'static str, String), Option<&'static str>>,
@@ -113,6 +116,7 @@ impl Walk {
             findings: Findings::default(),
             syntax: Syntax::default(),
             scope: Scope::service(),
+            has_mtls: false,
             unsupported: Vec::new(),
             advised: HashMap::new(),
         }
@@ -188,7 +192,9 @@ impl Walk {
     /// KrakenD ignores such a key, and so does the engine.
     fn unknown_key(&mut self, level: &'static Level, object: &Object<'_>, name: &str) {
         let (code, pointer) = ("unknown-key", object.to(name));
-        if namespaces::check_beside(self, object, name, level.name) {
+        if namespaces::check_beside(self, object, name, level.name)
+            || (!name.starts_with("x-") && tls_keys::check_ignored(self, code, object, name))
+        {
             return;
         }
         let renamed = old_names::of_key(name);

@@ -102,15 +102,24 @@ impl<'o> Options<'o> {
         self.notes.ignored(format!("/{key}"), message);
     }
 
+    pub fn doubt(&mut self, key: &str, message: impl Into<String>) {
+        self.notes.doubt(format!("/{key}"), message);
+    }
+
     pub fn warn(&mut self, key: &str, message: impl Into<String>) {
         self.notes.warn(format!("/{key}"), message);
     }
 
-    /// Tells of everything that nobody asked for.
+    /// Reports the options that were not read.
     pub fn end(self) {
+        self.end_with_restricting(&[]);
+    }
+
+    /// As [`Options::end`]; a misspelling of one of the `restricting` options is a lost protection.
+    pub fn end_with_restricting(self, restricting: &[&str]) {
         let names = OptionNames {
             known: &self.known,
-            restricting: &[],
+            restricting,
         };
         self.notes.unknown_options(self.options, &names);
     }

@@ -156,7 +156,7 @@ impl Rules {
             status: status.unwrap_or(StatusCode::NO_CONTENT),
             is_told: options.flag("debug"),
         };
-        options.end();
+        options.end_with_restricting(&["allow_origins"]);
         rules
     }
 

@@ -100,7 +100,10 @@ impl Rules {
         }
         let hosts = options.texts("allowed_hosts");
         let are_patterns = options.flag("allowed_hosts_are_regex");
-        if !is_development && !hosts.is_empty() {
+        if is_development && !hosts.is_empty() {
+            let message = "is_development switches allowed_hosts off, so every host is served; remove it in production";
+            options.doubt("is_development", message);
+        } else if !hosts.is_empty() {
             rules.hosts = match are_patterns {
                 false => Hosts::Names(hosts),
                 true => match RegexSet::new(
@@ -121,7 +124,7 @@ impl Rules {
             .text("ssl_host")
             .clone_into(&mut rules.redirect_host);
         rules.read_headers(&mut options, is_development);
-        options.end();
+        options.end_with_restricting(&["allowed_hosts", "ssl_redirect"]);
         rules
     }
 

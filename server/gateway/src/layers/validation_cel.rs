@@ -51,6 +51,35 @@ const TYPE_NAMES: [&str; 10] = [
     "uint",
 ];
 
+/// The standard library, which is all that KrakenD declares.
+const FUNCTIONS: [&str; 25] = [
+    "bool",
+    "bytes",
+    "contains",
+    "double",
+    "duration",
+    "dyn",
+    "endsWith",
+    "getDate",
+    "getDayOfMonth",
+    "getDayOfWeek",
+    "getDayOfYear",
+    "getFullYear",
+    "getHours",
+    "getMilliseconds",
+    "getMinutes",
+    "getMonth",
+    "getSeconds",
+    "int",
+    "matches",
+    "size",
+    "startsWith",
+    "string",
+    "timestamp",
+    "type",
+    "uint",
+];
+
 /// The functions of the language.
 static LANGUAGE: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
@@ -103,18 +132,51 @@ pub fn check(options: &Options, notes: &mut Notes) {
             );
             continue;
         };
-        if let Err(why) = compiled(source) {
-            notes.error(pointer, why);
-        } else if ![OF_REQUESTS, OF_ANSWERS, OF_TOKENS]
-            .iter()
-            .any(|of| source.contains(of))
-        {
-            notes.unprotected(
-                pointer,
-                "the expression mentions none of req_…, resp_… and JWT, so KrakenD never evaluates it",
-            );
+        match compiled(source) {
+            Ok(program) => check_references(source, &program, pointer, notes),
+            Err(why) => notes.error(pointer, why),
         }
     }
+}
+
+/// Notes an expression that is never evaluated, or that uses something which does not exist when it is.
+fn check_references(source: &str, program: &Program, pointer: String, notes: &mut Notes) {
+    let references = program.references();
+    let is_unknown =
+        |name: &&str| name.starts_with(char::is_alphabetic) && !FUNCTIONS.contains(name);
+    if let Some(name) = references.functions().into_iter().filter(is_unknown).min() {
+        let message = format!(
+            "{name:?} is not a function of CEL's standard library: KrakenD skips this expression, and the embedded gateway rejects every request that needs it"
+        );
+        return notes.unprotected(pointer, message);
+    }
+    let stages = stages(source);
+    let is_missing_in = |stage: &str, name: &str| name != "now" && !name.starts_with(stage);
+    let used = VARIABLES
+        .into_iter()
+        .filter(|it| references.has_variable(it));
+    let mut pairs = used.flat_map(|name| stages.iter().map(move |stage| (*stage, name)));
+    if stages.is_empty() {
+        let message =
+            "the expression mentions none of req_…, resp_… and JWT, so KrakenD never evaluates it";
+        notes.unprotected(pointer, message);
+    } else if let Some((stage, name)) = pairs.find(|it| is_missing_in(it.0, it.1)) {
+        let message = format!(
+            "the expression contains {stage:?}, so it is also evaluated where {name} does not exist, and rejects valid requests; write separate expressions for the token, the request and the response"
+        );
+        notes.doubt(pointer, message);
+    }
+}
+
+/// When an expression is evaluated. KrakenD decides by substring.
+fn stages(source: &str) -> Vec<&'static str> {
+    let all = [OF_REQUESTS, OF_ANSWERS, OF_TOKENS].into_iter();
+    all.filter(|stage| source.contains(stage)).collect()
+}
+
+/// Whether only the token check evaluates an expression.
+pub fn is_token_rule(source: &str) -> bool {
+    stages(source) == [OF_TOKENS]
 }
 
 /// Whether an expression accepts a successful response whose body was not decoded. `None` if it does not read `resp_data`.
@@ -371,6 +433,12 @@ mod tests {
             ("req_method ==", "cannot be read"),
             ("request.method == 'GET'", "is not a known variable"),
             ("now != ''", "KrakenD never evaluates it"),
+            (
+                "req_method.lowerAscii() == 'get'",
+                "\"lowerAscii\" is not a function",
+            ),
+            ("JWT.sub == req_params.Id", "where JWT does not exist"),
+            ("JWT.required", "contains \"req\""),
         ] {
             let found = found(json!([{"check_expr": expression}]));
             assert!(found.len() == 1 && found[0].contains(words), "{found:?}");

@@ -284,3 +284,61 @@ fn a_root_key_that_holds_a_yaml_anchor_is_no_lost_protection() {
     assert_dropped(&document(&holder, "", ""), "inside \"definitions\"");
     assert_plain_warning(&document(r#", "x-deny": ["ssn"]"#, "", ""), "is not a key");
 }
+
+#[test]
+fn a_request_for_client_certificates_that_krakend_ignores_is_a_lost_protection() {
+    let tls =
+        |more: &str| format!(r#", "tls": {{"public_key": "a.pem", "private_key": "a.key"{more}}}"#);
+    let service = |members: &str| document(members, "", "");
+    for key in [
+        "enable-mtls",
+        "enableMtls",
+        "enable_mlts",
+        "mtls",
+        "verify_client",
+    ] {
+        let text = service(&tls(&format!(r#", "{key}": true"#)));
+        assert_dropped(&text, "clients need no certificate");
+    }
+    for misplaced in [
+        r#", "enable_mtls": true"#.to_owned(),
+        extra(r#""tls": {"enable_mtls": true}"#),
+    ] {
+        assert_dropped(
+            &service(&(tls("") + &misplaced)),
+            "clients need no certificate",
+        );
+    }
+    let pool = r#", "client_tls": {"disable_system_ca_pol": true}"#;
+    assert_dropped(&service(pool), "every public authority");
+    assert_plain_warning(
+        &service(&tls(r#", "enable_mtls": true, "mtls": true"#)),
+        "not a key of tls",
+    );
+    assert_plain_warning(
+        &service(&tls(r#", "min_verison": "TLS12""#)),
+        "did you mean \"min_version\"",
+    );
+    assert_clean(&service(&tls(r#", "enable_mtls": true, "@comment": "x""#)));
+}
+
+#[test]
+fn a_token_rule_needs_its_endpoints_validator() {
+    let rule = r#""validation/cel": [{"check_expr": "JWT.admin == true"}]"#;
+    assert_dropped(&in_endpoint(rule), "has no \"auth/validator\"");
+    let on_backend = document("", &extra(&validator("")), &extra(rule));
+    assert_dropped(&on_backend, "backends do not see the token");
+    assert_clean(&in_endpoint(&format!("{}, {rule}", validator(""))));
+}
+
+#[test]
+fn a_misspelt_list_of_origins_or_hosts_admits_all() {
+    let service = |namespaces: &str| document(&extra(namespaces), "", "");
+    let origins = r#""security/cors": {"allowed_origins": ["https://a.example"]}"#;
+    assert_dropped(&service(origins), "did you mean \"allow_origins\"");
+    let hosts = r#""security/http": {"allow_hosts": ["a.example"]}"#;
+    assert_dropped(&service(hosts), "did you mean \"allowed_hosts\"");
+    let development =
+        r#""security/http": {"allowed_hosts": ["a.example"], "is_development": true}"#;
+    assert_plain_warning(&service(development), "every host is served");
+}

@@ -22,9 +22,6 @@ pub struct Jwk {
     pub d: Option<String>,
     pub p: Option<String>,
     pub q: Option<String>,
-    pub dp: Option<String>,
-    pub dq: Option<String>,
-    pub qi: Option<String>,
 }
 
 /// The bytes of a member.

@@ -1,5 +1,6 @@
 //! Signing with private and symmetric keys.
 
+use num_bigint::BigUint;
 use p521::ecdsa::signature::Signer as _;
 use ring::rand::SystemRandom;
 use ring::{hmac, rsa, signature};
@@ -80,6 +81,7 @@ fn secret(jwk: &Jwk, kind: hmac::Algorithm) -> Result<SigningKey, String> {
 }
 
 fn pair(jwk: &Jwk, encoding: &'static dyn signature::RsaEncoding) -> Result<SigningKey, String> {
+    let crt = CrtValues::of(jwk)?;
     let components = rsa::KeyPairComponents {
         public_key: rsa::PublicKeyComponents {
             n: number(&jwk.n, "n")?,
@@ -88,13 +90,39 @@ fn pair(jwk: &Jwk, encoding: &'static dyn signature::RsaEncoding) -> Result<Sign
         d: number(&jwk.d, "d")?,
         p: number(&jwk.p, "p")?,
         q: number(&jwk.q, "q")?,
-        dP: number(&jwk.dp, "dp")?,
-        dQ: number(&jwk.dq, "dq")?,
-        qInv: number(&jwk.qi, "qi")?,
+        dP: crt.dp,
+        dQ: crt.dq,
+        qInv: crt.qi,
     };
     let pair = rsa::KeyPair::from_components(&components)
         .map_err(|error| format!("the key cannot sign: {error}"))?;
     Ok(SigningKey::Rsa(Box::new(pair), encoding))
+}
+
+/// The members `dp`, `dq` and `qi` of an RSA key. They are computed, as in Go, because a key may lack them.
+struct CrtValues {
+    dp: Vec<u8>,
+    dq: Vec<u8>,
+    qi: Vec<u8>,
+}
+
+impl CrtValues {
+    fn of(jwk: &Jwk) -> Result<Self, String> {
+        let integer = |member, name| number(member, name).map(|it| BigUint::from_bytes_be(&it));
+        let (d, p, q) = (
+            integer(&jwk.d, "d")?,
+            integer(&jwk.p, "p")?,
+            integer(&jwk.q, "q")?,
+        );
+        let are_primes = p.bits() > 1 && q.bits() > 1;
+        let qi = are_primes.then(|| q.modinv(&p)).flatten();
+        let qi = qi.ok_or("the key cannot sign: \"p\" and \"q\" are not distinct primes")?;
+        Ok(Self {
+            dp: (&d % (p - 1_u8)).to_bytes_be(),
+            dq: (&d % (q - 1_u8)).to_bytes_be(),
+            qi: qi.to_bytes_be(),
+        })
+    }
 }
 
 fn curve(

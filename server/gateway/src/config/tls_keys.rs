@@ -1,0 +1,82 @@
+//! Unknown keys in the TLS sections, and requests for client certificates in places where KrakenD ignores them.
+
+use serde_json::Value;
+
+use super::levels::{Kind, Level, SERVICE, TLS};
+use super::nearest::did_you_mean;
+use super::synonyms::normalize;
+use super::walk::{Object, Walk, is_inert};
+
+const ENABLE_MTLS: &str = "enable_mtls";
+const DISABLE_SYSTEM_CA_POOL: &str = "disable_system_ca_pool";
+
+/// Parts of the normalized names that other servers give to mutual TLS.
+const MTLS_SYNONYMS: [&str; 7] = [
+    "clientauth",
+    "clientca",
+    "mtls",
+    "mutual",
+    "requirecert",
+    "requireclient",
+    "verifyclient",
+];
+
+/// Checks the keys of `tls`, `client_tls` and the objects in them.
+pub fn check_sections(walk: &mut Walk, root: &Object<'_>) {
+    for name in ["tls", "client_tls"] {
+        let kind = SERVICE.key(name).map(|key| key.kind);
+        if let (Some(section), Some(Kind::Object(level))) = (root.object(name), kind)
+            && !section.boolean("disabled")
+        {
+            check_section(walk, &section, level);
+        }
+    }
+}
+
+fn check_section(walk: &mut Walk, section: &Object<'_>, level: &'static Level) {
+    walk.check_keys(section, level);
+    for key in level.keys {
+        if let Kind::Objects(inner) = key.kind {
+            for item in section.objects(key.name) {
+                walk.check_keys(&item, inner);
+            }
+        }
+    }
+}
+
+/// Whether the document's port demands client certificates.
+pub fn has_mtls(root: &Object<'_>) -> bool {
+    root.object("tls").is_some_and(|it| it.boolean(ENABLE_MTLS))
+}
+
+/// Reports the unknown member `name` if it was meant to restrict the certificates that are accepted. Returns whether it was.
+pub fn check_ignored(walk: &mut Walk, code: &'static str, parent: &Object<'_>, name: &str) -> bool {
+    let Some(value) = parent.map.get(name).filter(|value| !is_inert(value)) else {
+        return false;
+    };
+    // The TLS sections are the service's. A backend's unknown keys would be about its own connections.
+    if !walk.scope.is_service() {
+        return false;
+    }
+    let near = did_you_mean(name, TLS.names());
+    let mut members = value.as_object().into_iter().flatten();
+    let wraps_mtls = members.any(|(key, value)| key == ENABLE_MTLS && *value == Value::Bool(true));
+    let message = if !walk.has_mtls && (wraps_mtls || near == Some(ENABLE_MTLS) || is_mtls(name)) {
+        format!(
+            "KrakenD ignores {name:?} here, so clients need no certificate; write {ENABLE_MTLS:?}: true in \"tls\", at the top level"
+        )
+    } else if near == Some(DISABLE_SYSTEM_CA_POOL) && !parent.boolean(DISABLE_SYSTEM_CA_POOL) {
+        format!(
+            "KrakenD ignores {name:?} here, so every public authority is trusted; write {DISABLE_SYSTEM_CA_POOL:?} in \"tls\" or \"client_tls\""
+        )
+    } else {
+        return false;
+    };
+    walk.unprotected(code, parent.to(name), &message);
+    true
+}
+
+fn is_mtls(name: &str) -> bool {
+    let normalized = normalize(name);
+    MTLS_SYNONYMS.iter().any(|it| normalized.contains(it))
+}
