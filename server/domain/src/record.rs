@@ -80,7 +80,7 @@ pub enum RecordKey {
     Bundle(FleetName, u64),
     /// A node's capabilities and overrides, from feature level 12 on.
     NodeProfile(NodeId),
-    /// What became of a version, from feature level 12 on.
+    /// A version's status, from feature level 12 on.
     VersionHistory(FleetName, u64),
 }
 

@@ -1,4 +1,4 @@
-//! What became of each version: whether its fleet ever served it, and which version it replaced.
+//! The status of each version: whether its fleet ever served it, and which version it replaced.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::judge::{Case, Judgement, judge};
+use super::judge::{Case, ENOUGH, Judgement, judge, sums};
 use super::{Change, Culprit, Rollout};
 use crate::series::{Kind, MINUTE_MS, Packed, SeriesKey, Tier, floor};
 use crate::{ClusterState, LiveSample, Millis, NodeId, NodeState, SampleStream};
@@ -69,11 +69,26 @@ impl Evidence {
     /// For the rollout's present window, as far as this leader sees it.
     pub fn begin(rollout: &Rollout, leading_since_ms: Millis) -> Self {
         let since_ms = rollout.since_ms.max(leading_since_ms);
+        let switched = rollout.members().filter_map(|it| it.applied_ms).max();
+        let mut evidence = Self {
+            window: (rollout.id, rollout.since_ms),
+            since_ms,
+            warm_from_ms: switched.unwrap_or(since_ms) + WARM_UP_MS,
+            until_ms: since_ms,
+            witnesses: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            counted: Default::default(),
+        };
+        evidence.admit(rollout, since_ms);
+        evidence
+    }
+
+    /// Collects samples from the members that are not known yet. Nodes join during a window, and may be its only old ones.
+    pub fn admit(&mut self, rollout: &Rollout, now: Millis) {
         let batches = rollout.batches.iter().enumerate();
         let members = batches.flat_map(|(at, batch)| batch.members().map(move |it| (at, it)));
-        let switched = rollout.members().filter_map(|it| it.applied_ms).max();
-        let witnesses = members.map(|(at, member)| {
-            let witness = Witness {
+        for (at, member) in members {
+            self.witnesses.entry(member.id).or_insert_with(|| Witness {
                 node: member.culprit(),
                 is_new: member.ordered.is_some(),
                 expects_traffic: at == rollout.at && member.had_traffic,
@@ -84,18 +99,8 @@ impl Evidence {
                 memory_bytes: 0,
                 generation: member.ordered.map_or(0, |(generation, _)| generation),
                 stream: None,
-                reported_until_ms: since_ms,
-            };
-            (member.id, witness)
-        });
-        Self {
-            window: (rollout.id, rollout.since_ms),
-            since_ms,
-            warm_from_ms: switched.unwrap_or(since_ms) + WARM_UP_MS,
-            until_ms: since_ms,
-            witnesses: witnesses.collect(),
-            waiting: BTreeMap::new(),
-            counted: Default::default(),
+                reported_until_ms: now,
+            });
         }
     }
 
@@ -135,7 +140,7 @@ impl Evidence {
         }
         witness.samples += 1;
         witness.memory_bytes = header.memory_bytes;
-        witness.requests += super::judge::sums(counted, Kind::Total).requests();
+        witness.requests += sums(counted, Kind::Total).requests();
         let tally = Tally {
             all: counted.clone(),
             warm: match start_ms >= self.warm_from_ms {
@@ -183,12 +188,19 @@ impl Evidence {
         let witnesses = self.witnesses.values();
         let witnesses = witnesses.filter(|it| counts.contains(&it.node.id));
         let (new, old): (Vec<_>, Vec<_>) = witnesses.partition(|it| it.is_new);
-        let before = old.is_empty().then(|| before(state, rollout));
+        let requests = self
+            .counted
+            .each_ref()
+            .map(|it| sums(&it.all, Kind::Total).requests());
+        // Standby nodes get no requests, so they are no baseline.
+        let is_old_side_idle = requests[0] == 0 && requests[1] >= ENOUGH;
+        let before = (old.is_empty() || is_old_side_idle).then(|| before(state, rollout));
         judge(&Case {
             since_ms: self.since_ms,
             until_ms: self.until_ms,
             new: &self.counted[1],
             old: before.as_ref().unwrap_or(&self.counted[0]),
+            against_before: before.is_some(),
             new_nodes: &new,
             old_nodes: &old,
             is_drained: &|id| state.draining(id).is_some(),

@@ -15,7 +15,7 @@ use crate::{Millis, NodeId};
 
 const DEVIATIONS: f64 = 3.0;
 /// With fewer requests on the switched nodes a window is quiet.
-const ENOUGH: u64 = 20;
+pub(super) const ENOUGH: u64 = 20;
 /// Fewer odd answers than these are chance, whatever the interval says.
 const LEAST: u64 = 5;
 /// By so much the share of failures must have grown. For 4xx it takes more: one client with a wrong token sticks to one node.
@@ -56,7 +56,7 @@ pub struct ComparedEndpoint {
 pub struct Comparison {
     pub since_ms: Millis,
     pub until_ms: Millis,
-    /// No old node is left: `old` is the fleet before the rollout.
+    /// No old node gets requests: `old` is the fleet before the rollout.
     pub against_before: bool,
     pub quiet: bool,
     pub new: Figures,
@@ -91,6 +91,8 @@ pub(super) struct Case<'a> {
     pub until_ms: Millis,
     pub new: &'a Tally,
     pub old: &'a Tally,
+    /// Whether `old` is the fleet before the rollout.
+    pub against_before: bool,
     pub new_nodes: &'a [&'a Witness],
     pub old_nodes: &'a [&'a Witness],
     pub is_drained: &'a dyn Fn(NodeId) -> bool,
@@ -144,6 +146,7 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
         }
     }
     findings.extend(differences(&Subject::AllEndpoints, &pooled));
+    findings.extend(fails_without_baseline(&pooled));
     if case.same_gateway {
         findings.extend(backends(case));
         findings.extend(memory(case));
@@ -212,7 +215,7 @@ fn comparison(case: &Case<'_>, endpoints: &[(&str, &str, Pair)]) -> Comparison {
     Comparison {
         since_ms: case.since_ms,
         until_ms: case.until_ms,
-        against_before: case.old_nodes.is_empty(),
+        against_before: case.against_before,
         quiet: new.requests < ENOUGH,
         new,
         old: total(case.old),
@@ -294,6 +297,17 @@ fn differences(of: &Subject, pair: &Pair) -> Vec<Reason> {
         }),
     );
     found
+}
+
+/// With no request to compare with, a version that fails most of its own is still bad.
+fn fails_without_baseline(pooled: &Pair) -> Option<Reason> {
+    let [old, new] = shares([pooled[0].figures(), pooled[1].figures()], |it| it.errors);
+    let of = Subject::AllEndpoints;
+    (old.all == 0 && new.all >= ENOUGH && new.part() > 0.5).then_some(Reason::Errors {
+        of,
+        new,
+        old,
+    })
 }
 
 /// Both p99, where more than one in a hundred of the new side's requests take much longer than the old side's p99.

@@ -204,12 +204,14 @@ impl fmt::Display for Share {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shares = |of, new: &Share, verb, old| {
+        let mut shares = |of, new: &Share, verb, old: &Share| {
             let Share { some, all } = new;
-            write!(
-                f,
-                "{of}: {new} {verb} with the change ({some} of {all}), {old} without it"
-            )
+            write!(f, "{of}: {new} {verb} with the change ({some} of {all}), ")?;
+            if old.all == 0 {
+                f.write_str("and there are no requests to compare with")
+            } else {
+                write!(f, "{old} without it")
+            }
         };
         match self {
             Self::Errors { of, new, old } => shares(of, new, "fail", old),

@@ -134,7 +134,9 @@ impl Term {
                 driver.judgement = None;
                 Evidence::begin(rollout, self.since_ms)
             });
-            if !evidence.advance(state, clock::decide_ms(state)) {
+            let now = clock::decide_ms(state);
+            evidence.admit(rollout, now);
+            if !evidence.advance(state, now) {
                 return;
             }
             evidence.clone()

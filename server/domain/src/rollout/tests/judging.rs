@@ -252,3 +252,20 @@ fn a_canary_that_sends_no_statistics_is_not_taken_for_good() {
     world.settle();
     went_back(&world, "the switched nodes send no statistics");
 }
+
+#[test]
+fn a_canary_beside_idle_nodes_is_compared_with_the_past_or_must_mostly_succeed() {
+    let idle = Traffic::of(&[]);
+    went_back(&tried(10, &idle, &failing(900)), "all endpoints: 90 % fail");
+    let mut world = World::new(4, Some(canary_of_one()));
+    world.run(180, |_| failing(0));
+    world.publish(2, How::default()).expect("published");
+    world.run(10, |version| {
+        if version == 2 {
+            failing(100)
+        } else {
+            idle.clone()
+        }
+    });
+    went_back(&world, "endpoint GET /orders: 10 % fail");
+}

@@ -90,6 +90,19 @@ fn a_rollout_waits_while_the_fleet_has_no_node_and_plans_for_those_that_come() {
 }
 
 #[test]
+fn nodes_that_join_during_the_window_are_the_canarys_baseline() {
+    let mut world = World::of_pods(0, canary_of_one());
+    world.join(FIRST_POD);
+    world.run_well(10);
+    world.join(FIRST_POD + 1);
+    world.run(40, |version| {
+        let errors = if version == 2 { 200 } else { 0 };
+        Traffic::of(&[("/orders", 200, 1_000), ("/orders", 500, errors)])
+    });
+    assert_eq!(world.rollout().phase, Phase::RolledBack);
+}
+
+#[test]
 fn a_killed_canary_fails_the_version_and_a_drained_one_is_replaced() {
     let twelve = Policy {
         canary: Some(Canary::Size(Amount::Nodes(12))),

@@ -359,6 +359,7 @@ impl World {
         if rollout.is_judged() {
             let begin = || Evidence::begin(&rollout, self.leading_since_ms);
             let evidence = self.evidence.get_or_insert_with(begin);
+            evidence.admit(&rollout, self.now);
             if evidence.advance(&self.state, self.now) {
                 self.judgement = Some(evidence.judge(&self.state, &rollout, &self.removed));
             }
