@@ -13,8 +13,8 @@ use crate::{FieldError, digest_from};
 pub const NONCE_BYTES: usize = 32;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a manager has signed.
-pub struct Discovered<'s> {
+/// A manager's response whose signature matches one of the join secrets.
+pub struct DiscoveryResult<'s> {
     /// The secret that the manager knows.
     pub secret: &'s JoinSecret,
     pub ca_sha256: Digest,
@@ -47,7 +47,7 @@ pub enum DiscoverError {
 pub async fn discover<'s>(
     address: &str,
     secrets: &'s [JoinSecret],
-) -> Result<Discovered<'s>, DiscoverError> {
+) -> Result<DiscoveryResult<'s>, DiscoverError> {
     let mut client = connect(address, unverified_tls()?).await?.client;
     let nonce: [u8; NONCE_BYTES] = rand::random();
     let request = DiscoverRequest {
@@ -67,7 +67,7 @@ pub async fn discover<'s>(
         .await;
         return Err(DiscoverError::UnknownSecret(address.into()));
     };
-    Ok(Discovered {
+    Ok(DiscoveryResult {
         secret,
         ca_sha256: digest_from("ca_sha256", &response.ca_sha256)?,
         https_ca_pem: response.https_ca_pem,

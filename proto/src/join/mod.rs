@@ -8,7 +8,7 @@ mod secret;
 mod token;
 
 pub use channel::{ConnectError, Connection, connect};
-pub use discover::{DiscoverError, Discovered, NONCE_BYTES, discover};
+pub use discover::{DiscoverError, DiscoveryResult, NONCE_BYTES, discover};
 pub use pin::{PinnedAuthority, TlsError, enrolment_tls};
 pub use secret::{JoinSecret, MIN_SECRET_CHARS, ShortSecretError};
 pub use token::{JoinRole, JoinToken, JoinTokenError, TokenText};

@@ -83,7 +83,7 @@ pub struct VersionSummary {
     pub replaces: Option<u64>,
 }
 
-/// What became of a version.
+/// Whether a version serves, has served, or failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]

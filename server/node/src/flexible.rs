@@ -49,7 +49,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// What rendering changed in `template`.
+    /// The values that rendering changed in `template`.
     pub fn substitutions(&self, template: &str) -> Substitutions {
         let environment = krakend_settings::variables().map(|(_, value)| value);
         Substitutions::new(

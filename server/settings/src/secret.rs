@@ -32,7 +32,7 @@ pub struct Secret {
 /// A secret that cannot be had. None of these has a word of it.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    #[error("{} cannot be read: {source}", path.display())]
+    #[error("{} cannot be read: {source}", display_unless_secret(path))]
     Unreadable {
         path: PathBuf,
         source: std::io::Error,
@@ -48,6 +48,19 @@ pub enum SecretError {
     TooLarge(PathBuf),
     #[error("{} is no text: {reason}", path.display())]
     NoText { path: PathBuf, reason: TextError },
+}
+
+/// A setting that takes a file's name is easily given the secret itself, which must not reach a log.
+fn display_unless_secret(path: &Path) -> String {
+    const MIN_SECRET_CHARS: usize = 24;
+    let name = path.to_string_lossy();
+    let is_random =
+        |part: &str| part.len() >= MIN_SECRET_CHARS && part.contains(|c: char| c.is_ascii_digit());
+    if path.is_relative() && name.split(['/', '.']).any(is_random) {
+        "a file whose name looks like the secret itself".to_owned()
+    } else {
+        name.into_owned()
+    }
 }
 
 impl SecretError {
@@ -231,5 +244,18 @@ mod tests {
     fn a_token_that_was_wrapped_on_its_way_is_whole_again() {
         let token = one_word("\u{feff} kjt1.abc\r\n  def\u{200b}\u{a0}\n");
         assert_eq!(token.as_str(), "kjt1.abcdef");
+    }
+
+    #[test]
+    fn a_secret_in_the_place_of_a_file_name_is_not_repeated() {
+        let message = |path: &str| {
+            read_secret(Path::new(path))
+                .err()
+                .expect("no file")
+                .to_string()
+        };
+        let secret = "9f86d081884c7d659a2feaa0c55ad015";
+        assert!(!message(secret).contains(secret));
+        assert!(message("secrets/no-such-join-secret").contains("no-such-join-secret"));
     }
 }

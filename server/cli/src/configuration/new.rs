@@ -84,20 +84,17 @@ impl Publish {
             .reading
             .read(client, (&self.file, fleet), output)
             .await?;
-        if let Some(version) = self
-            .condition
-            .existing(client, fleet, &source.document)
-            .await?
-        {
-            self.condition.report(&version, output)?;
+        let (condition, after) = (self.condition, self.after);
+        let report_existing = async |version: api::VersionSummary| {
+            condition.report(&version, output)?;
             // An operator's rollback stands, and nodes on a later version must not count as having this one.
             if super::condition::was_rolled_back_by_hand(&version) {
                 return Ok(());
             }
-            return self
-                .after
-                .wait_for(client, fleet, version.number, output)
-                .await;
+            after.wait_for(client, fleet, version.number, output).await
+        };
+        if let Some(version) = condition.existing(client, fleet, &source.document).await? {
+            return report_existing(version).await;
         }
         source.check_files(check_files)?;
         let mut parameters = self.start.prepare(client, fleet).await?;
@@ -120,8 +117,16 @@ impl Publish {
         }
         parameters.extend(confirmed.then(|| CONFIRMED.to_owned()));
         source.store(client, fleet).await?;
-        let asked = (source.document, fleet, self.message.as_str());
-        let published = publish::publish(client, asked, parent.as_deref(), &parameters).await?;
+        let request = (source.document.clone(), fleet, self.message.as_str());
+        let published =
+            match publish::publish(client, request, parent.as_deref(), &parameters).await {
+                Ok(published) => published,
+                // Another run of the same job may have been faster.
+                Err(error) => match condition.existing(client, fleet, &source.document).await {
+                    Ok(Some(version)) => return report_existing(version).await,
+                    _ => return Err(error),
+                },
+            };
         let told = publish::tell(client, (fleet, &published), "", self.after, output).await?;
         warn(&published, &told, (&self.start, confirmed), output);
         self.after.wait(client, (fleet, &published), output).await

@@ -16,10 +16,10 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Counts the refusals since the last event.
 #[derive(Default)]
-pub struct RefusalReporter(Mutex<Suppressed>);
+pub struct RefusalReporter(Mutex<SuppressedRefusals>);
 
 #[derive(Default)]
-struct Suppressed {
+struct SuppressedRefusals {
     since: Option<Instant>,
     count: u64,
 }

@@ -17,7 +17,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(60);
 const MAX_REFUSED: usize = 10_000;
 
 /// A node without a seat.
-pub(super) struct Refused {
+pub(super) struct SeatlessNode {
     /// Its fleet, and the version that it serves or was sent; 0 for none.
     serves: Option<(FleetName, u64)>,
     name: String,
@@ -25,7 +25,7 @@ pub(super) struct Refused {
     asked: Instant,
     /// Its question was kept, and it went away: it may have been stopped.
     hung_up: bool,
-    /// Who asked first has the lower one.
+    /// Position in the queue: lower for an earlier first request.
     order: u64,
 }
 
@@ -56,7 +56,7 @@ impl Sessions {
             }
             return again;
         }
-        let first = Refused {
+        let first = SeatlessNode {
             serves: None,
             name: name.into(),
             said: now,
@@ -113,7 +113,7 @@ impl Sessions {
         self.seat_waiters().into_iter().map(|it| it.name).collect()
     }
 
-    pub(super) fn refused(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, Refused>> {
+    pub(super) fn refused(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, SeatlessNode>> {
         self.refused
             .lock()
             .unwrap_or_else(|poisoned| poisoned.into_inner())

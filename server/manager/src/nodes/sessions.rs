@@ -19,7 +19,7 @@ use super::{
     last_minutes::LastMinutes,
     questions::{Asked, Questions},
     rollouts::ForRollouts,
-    seat_waiters::Refused,
+    seat_waiters::SeatlessNode,
     turns::TURN,
     waiting::Queue,
 };
@@ -39,7 +39,7 @@ pub struct Sessions {
     live: Mutex<HashMap<NodeId, Entry>>,
     /// Number of the next session: none is used twice, so an old one that ends late ends no other.
     next: AtomicU64,
-    pub(super) refused: Mutex<HashMap<NodeId, Refused>>,
+    pub(super) refused: Mutex<HashMap<NodeId, SeatlessNode>>,
     runs: Mutex<HashMap<NodeId, Runs>>,
     pub(super) queue: Queue,
     pub(super) statistics: StatisticsTurns,

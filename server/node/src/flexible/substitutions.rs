@@ -22,7 +22,7 @@ pub(crate) enum RestoreError {
     HoldsValue { pointer: String },
 }
 
-/// What rendering changed in a template that is JSON itself. It has no `Debug`, because it holds secrets.
+/// The values that rendering changed in a template that is JSON itself. It has no `Debug`, because it holds secrets.
 #[derive(Default)]
 pub(crate) struct Substitutions {
     /// By JSON pointer.
