@@ -142,6 +142,21 @@ async fn what_went_back_is_not_publishing(page: &Page<'_>, dir: &Path) -> Result
     says(page, "[data-testid=event-row]", trail).await
 }
 
+async fn the_editor_starts_from_the_serving_version(page: &Page<'_>, dir: &Path) -> Result<()> {
+    page.open("/configuration/editor", "Configuration").await?;
+    says(
+        page,
+        ".editor-head",
+        "based on v1, .*without the changes of v2",
+    )
+    .await?;
+    let has_old_timeout =
+        r#"return /"timeout": "2s"/.test(document.querySelector('[data-testid="editor"]')?.value)"#;
+    page.holds("the editor has the text of v1", has_old_timeout)
+        .await?;
+    page.picture(dir, "rollout-back-editor").await
+}
+
 async fn failed_content_is_refused(page: &Page<'_>, dir: &Path, text: &str) -> Result<()> {
     page.open("/configuration", "Configuration").await?;
     page.click("roll-back").await?;
@@ -215,6 +230,7 @@ async fn everything(page: &Page<'_>, dir: &Path, pool: &Pool, backend: &str) -> 
     let nodes = nodes["nodes"].as_array().context("nodes")?;
     let are_back = nodes.iter().all(|node| node["applied_version"] == 1);
     ensure!(are_back, "{nodes:?}");
+    the_editor_starts_from_the_serving_version(page, dir).await?;
     failed_content_is_refused(page, dir, &document("3s")).await?;
     a_large_track_is_bounded(page, dir).await?;
     a_restart_has_the_same_track(page).await?;

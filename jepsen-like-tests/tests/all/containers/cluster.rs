@@ -102,7 +102,7 @@ impl Cluster {
 
     /// Publishes as the fleet's job does, with the fleet's token.
     pub async fn publish(&self, name: &str, flags: &str, code: i32) -> Result<String> {
-        let file = self.group.dir.path().join("krakend.json");
+        let file = self.group.dir.path().join(format!("{name}.json"));
         std::fs::write(&file, self.document(name))?;
         self.run_as(
             FLEET_TOKEN,
@@ -119,7 +119,8 @@ impl Cluster {
 
     async fn run_as(&self, token: &str, line: &str, code: i32) -> Result<String> {
         let mut arguments: Vec<_> = line.split(' ').collect();
-        if !line.starts_with("nodes") && !line.contains("--fleet") {
+        let is_for_fleet = !line.starts_with("nodes") && !line.starts_with("token");
+        if is_for_fleet && !line.contains("--fleet") {
             arguments.extend(["--fleet", "edge"]);
         }
         let mut command = tokio::process::Command::from(command(&self.group, &arguments)?);

@@ -143,6 +143,25 @@ async fn replacing_every_pod_during_a_canary_skips_no_approval() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn racing_jobs_all_succeed_and_their_token_cannot_be_revoked_by_hand() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let job = |name| cluster.publish(name, "--if-empty", 0);
+    tokio::try_join!(job("a"), job("b"), job("c"), job("d"))?;
+    let versions = cluster.get("/v1/fleets/edge/versions").await?;
+    ensure!(versions["versions"][0]["number"] == 1, "{versions}");
+
+    // The target of a rollback must not come from a cache that the publication before it outdated.
+    cluster.get("/v1/fleets").await?;
+    cluster.publish("two", "--yes", 0).await?;
+    let output = cluster.run("config rollback", 0).await?;
+    ensure!(output.contains("v1"), "{output}");
+
+    let output = cluster.run("token revoke fleet-edge", 1).await?;
+    ensure!(output.contains("fleet_token_file"), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_secret_is_an_event_and_a_new_one_needs_no_restart() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let other = "another-secret-0123456789abcdef0123456789";
