@@ -144,12 +144,7 @@ async fn what_went_back_is_not_publishing(page: &Page<'_>, dir: &Path) -> Result
 
 async fn the_editor_starts_from_the_serving_version(page: &Page<'_>, dir: &Path) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    says(
-        page,
-        ".editor-head",
-        "based on v1, .*without the changes of v2",
-    )
-    .await?;
+    says(page, ".editor-head", "based on the serving v1, not on v2").await?;
     let has_old_timeout =
         r#"return /"timeout": "2s"/.test(document.querySelector('[data-testid="editor"]')?.value)"#;
     page.holds("the editor has the text of v1", has_old_timeout)

@@ -269,9 +269,7 @@ pub fn Editor(store: Store) -> impl IntoView {
 fn EditorHead(store: Store, draft: Draft) -> impl IntoView {
     let parent = move || match draft.parent.get() {
         Some((number, _)) => match draft.base.get() {
-            Some(base) => format!(
-                "based on v{base}, which the fleet serves, without the changes of v{number}"
-            ),
+            Some(base) => format!("based on the serving v{base}, not on v{number}"),
             None => format!("based on v{number}"),
         },
         None => "first version".to_owned(),
