@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::files::{FileSource, StoredSources};
-use crate::references::is_name;
+use crate::references::{escape_values, is_name};
 use crate::resolve::{MAX_TOLD, resolve_value};
 use crate::template_record::require_protections;
 use crate::{
@@ -56,12 +56,18 @@ impl NodeRendering {
         let main = main.map_err(|error| format!("cannot read {}: {error}", self.layout.main))?;
         let flexible = Flexible::load(&self.layout, &main, sources).map_err(|it| it.to_string())?;
         let mut problems = BTreeSet::new();
+        let mut values = BTreeSet::new();
         let mut variables = |name: &str| {
-            self.variable(name, manifest, machine)
+            let variable = self
+                .variable(name, manifest, machine)
                 .unwrap_or_else(|problem| {
                     problems.insert(problem);
                     Variable::Plain(String::new())
-                })
+                });
+            if let Variable::Plain(value) | Variable::Secret(value) = &variable {
+                values.insert(value.clone());
+            }
+            variable
         };
         let rendered = flexible.render(sources, &mut variables, &RenderOptions::default());
         // A missing variable explains whatever else went wrong.
@@ -75,7 +81,7 @@ impl NodeRendering {
         if !self.allows_gaps {
             refuse(rendered.gaps.iter().map(ToString::to_string).collect()).map_err(hide)?;
         }
-        let document = self
+        let mut document = self
             .layout
             .format()
             .parse(&rendered.text)
@@ -88,6 +94,13 @@ impl NodeRendering {
         require_protections(&preview, &document).map_err(hide)?;
         let mut manifest = manifest.clone();
         manifest.variables.take_if(|_| !self.fills_references);
+        if manifest.variables.is_some() {
+            let derived = secrets.keys();
+            escape_values(
+                &mut document,
+                values.iter().chain(derived).map(String::as_str),
+            );
+        }
         let mut resolved = resolve_value(document, &manifest, machine).map_err(hide)?;
         resolved.secrets.extend(secrets);
         Ok(resolved)

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde_json::Value;
+
 /// What a reference stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -90,6 +92,36 @@ pub(crate) fn parts(mut text: &str) -> Vec<Part<'_>> {
     parts.push(Part::Text(text));
     parts.retain(|it| *it != Part::Text(""));
     parts
+}
+
+/// Escapes each `${` that one of the `values` brought into a rendered document, so that filling in references leaves it as it is.
+pub fn escape_values<'v>(document: &mut Value, values: impl IntoIterator<Item = &'v str>) {
+    // Around quotes and backslashes a value differs from its parsed form.
+    let pieces = values.into_iter().flat_map(|it| it.split(['"', '\\']));
+    let pieces = pieces.filter(|it| has_reference(it) || it.contains("$${"));
+    let mut pieces: Vec<&str> = pieces.collect();
+    pieces.sort_unstable_by_key(|it| std::cmp::Reverse(it.len()));
+    if !pieces.is_empty() {
+        escape_in(document, &pieces);
+    }
+}
+
+fn escape_in(value: &mut Value, pieces: &[&str]) {
+    match value {
+        Value::String(text) => *text = escaped(text, pieces),
+        Value::Array(items) => items.iter_mut().for_each(|it| escape_in(it, pieces)),
+        Value::Object(members) => members.values_mut().for_each(|it| escape_in(it, pieces)),
+        _ => {}
+    }
+}
+
+/// Text that a longer piece has matched is not searched again.
+fn escaped(text: &str, pieces: &[&str]) -> String {
+    let Some((longest, others)) = pieces.split_first() else {
+        return text.to_owned();
+    };
+    let between: Vec<String> = text.split(longest).map(|it| escaped(it, others)).collect();
+    between.join(&longest.replace("${", "$${"))
 }
 
 pub fn has_reference(text: &str) -> bool {

@@ -84,7 +84,7 @@ impl Filler<'_> {
             {
                 Some(default) => return Some(default.into()),
                 None => format!(
-                    "the variable {name} is not set: add it to `variables` in service.yml or to the node's environment, or publish with `--var {name}=VALUE`"
+                    "the variable {name} is not set: add it to `variables` in service.yml or to the node's environment, or publish with `--var {name}=VALUE` (the value may be empty)"
                 ),
             },
             Err(why) => format!("cannot read {name}: {why}"),

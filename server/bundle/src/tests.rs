@@ -417,6 +417,26 @@ fn a_variable_is_required_whichever_value_switches_a_protection_on() {
 }
 
 #[test]
+fn a_value_is_not_searched_for_references() {
+    let main = r#"{"s": "{{ env "S" | upper }}", "p": "${S}:{{ env "A_PASSWORD" }}", "q": {{ env "A_PASSWORD" | upper | quote }}}"#;
+    let mut published = publish(main, &[]).expect("published");
+    let rendering = published
+        .manifest
+        .render
+        .as_mut()
+        .expect("rendered on nodes");
+    rendering.fills_references = true;
+    for password in ["Zq7$${k9Lm2Xw", "Zq7${k9Lm2}Xw", "${secret:S}"] {
+        let expected =
+            json!({"s": "X", "p": format!("x:{password}"), "q": password.to_uppercase()});
+        assert_eq!(
+            published.on(&[("S", "x"), ("A_PASSWORD", password)]),
+            Ok(expected)
+        );
+    }
+}
+
+#[test]
 fn a_value_that_reaches_beyond_its_reference_is_read_as_krakend_reads_it() {
     let main =
         r#"{"deny": ["{{ env "F" }}"], "n": {{ env "N" }}, "quoted": {{ env "Q" | quote }}}"#;

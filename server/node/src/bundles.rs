@@ -175,7 +175,14 @@ impl Bundles {
                     let resolved = disk::aside(|| record.resolve(document, manifest, self));
                     hide_secrets(resolved.map_err(refusal)?, manifest)
                 }
-                (None, _) => self.fill(ready.document(), manifest)?,
+                (None, _) => match ready
+                    .flexible
+                    .as_ref()
+                    .filter(|_| manifest.variables.is_some())
+                {
+                    Some(output) => self.fill(&output.with_escaped_values(), manifest)?,
+                    None => self.fill(ready.document(), manifest)?,
+                },
             };
             ready.resolved = Some(Arc::new(resolved));
         }

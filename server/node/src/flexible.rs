@@ -46,9 +46,21 @@ pub(crate) struct Output {
     pub warnings: Vec<String>,
     /// Each secret with the action that prints it.
     pub secrets: BTreeMap<String, String>,
+    /// The values of the variables that the template read.
+    pub values: Vec<String>,
 }
 
 impl Output {
+    /// The text for filling in references, none of which may come from a variable's value.
+    pub fn with_escaped_values(&self) -> Vec<u8> {
+        let Ok(mut document) = serde_json::from_str(&self.text) else {
+            return self.text.clone().into_bytes();
+        };
+        let values = self.values.iter().chain(self.secrets.keys());
+        krakend_bundle::escape_values(&mut document, values.map(String::as_str));
+        document.to_string().into_bytes()
+    }
+
     /// The values that rendering changed in `template`.
     pub fn substitutions(&self, template: &str) -> Substitutions {
         let environment = krakend_settings::variables().map(|(_, value)| value);
@@ -107,7 +119,7 @@ pub(crate) fn render(
 fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
     let flexible = Flexible::load(layout, text, &WorkingDirectory)?;
     let uses = flexible.variable_uses();
-    let mut unset = Vec::new();
+    let (mut unset, mut values) = (Vec::new(), Vec::new());
     let mut variables = |name: &str| {
         let value = std::env::var(name).ok();
         let value = value.filter(|_| !CREDENTIALS.contains(&name));
@@ -115,6 +127,7 @@ fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
         if value.is_none() && needs_value && !unset.iter().any(|it| it == name) {
             unset.push(name.to_owned());
         }
+        values.extend(value.clone());
         match value.unwrap_or_default() {
             value if is_secret_variable(name) && !is_trivial_value(&value) => {
                 Variable::Secret(value)
@@ -128,6 +141,7 @@ fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
     Ok(Output {
         text: rendered.text,
         is_raw: false,
+        values,
         gaps: rendered.gaps,
         warnings: unset
             .map(|name| {
