@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::tree::member;
+use crate::tree::{for_each_extra_config, member};
 use crate::{
     ALIASES, Format, FormatError, Note, Syntax, Target, TranslateError, Translation, translate,
 };
@@ -54,6 +54,12 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
         syntax: Syntax::V4,
         loads_plugins,
     };
+    // Renaming in the text would leave the short name twice.
+    let mut has_both_names = false;
+    for_each_extra_config(&mut document, &mut |_, extra| {
+        let has = |name: &str| extra.contains_key(name);
+        has_both_names |= ALIASES.iter().any(|(short, long)| has(short) && has(long));
+    });
     let translation = translate(&mut document, target)?;
     if translation.changes.is_empty() {
         let text = text.to_owned();
@@ -72,7 +78,7 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
             is_version_4 && parsed == document
         })
     };
-    let text = match candidates.find(is_right) {
+    let text = match candidates.find(is_right).filter(|_| !has_both_names) {
         Some(text) => text,
         None => rewrite(&document, format, &translation)?,
     };
@@ -296,6 +302,13 @@ mod tests {
         );
         let migrated = migrate(&text, Format::Json, false).expect("JSON").text;
         assert!(migrated.contains("\"a\"") && !migrated.contains("\"b\""));
+        let long_first = format!(
+            r#"{{"version": 3, "extra_config": {{"{LONG}": {{}}, "modifier/lua-backend": {{}}}}}}"#
+        );
+        let migrated = migrate(&long_first, Format::Json, false)
+            .expect("JSON")
+            .text;
+        assert_eq!(migrated.matches("lua-backend").count(), 1);
         let manual = migrate(&text, Format::Yaml, false);
         assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
     }

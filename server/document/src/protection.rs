@@ -186,9 +186,16 @@ fn protections(owner: &Value) -> Vec<Protection<'_>> {
     let whole = |name| Protection { name, option: None };
     let mut found = Vec::new();
     for key in ["allow", "deny", "tls"] {
-        if member(owner, key).is_some_and(|value| is_set(value) && value["disabled"] != true) {
+        if member(owner, key).is_some_and(|value| is_set(value) && !is_on(value, "disabled")) {
             found.push(whole(key));
         }
+    }
+    if member(owner, "tls").is_some_and(|tls| is_on(tls, "enable_mtls") && !is_on(tls, "disabled"))
+    {
+        found.push(Protection {
+            name: "tls",
+            option: Some("enable_mtls"),
+        });
     }
     let extra = member(owner, "extra_config").and_then(Value::as_object);
     for (name, options) in extra.into_iter().flatten() {
@@ -198,13 +205,23 @@ fn protections(owner: &Value) -> Vec<Protection<'_>> {
         }
         found.push(whole(name));
         let restricting = RESTRICTING_OPTIONS.into_iter();
-        let restricting = restricting.filter(|option| is_set(&options[option]));
+        let restricting = restricting.filter(|option| member(options, option).is_some_and(is_set));
         found.extend(restricting.map(|option| Protection {
             name,
             option: Some(option),
         }));
     }
     found
+}
+
+/// KrakenD takes a flag of the service as text, too.
+fn is_on(section: &Value, flag: &str) -> bool {
+    let is_off = |text: &str| {
+        ["0", "f", "false"]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(text))
+    };
+    member(section, flag).is_some_and(|value| is_set(value) && !value.as_str().is_some_and(is_off))
 }
 
 fn is_set(value: &Value) -> bool {
@@ -328,5 +345,15 @@ mod tests {
         assert!(missing_protections(&protected, &elsewhere).is_empty());
         let cached = service("/admin", json!({"security/cors": {"allow_origins": ["*"]}}));
         assert!(missing_protections(&cached, &protected).is_empty());
+    }
+
+    #[test]
+    fn mutual_tls_that_is_switched_off_is_a_loss() {
+        let tls = |mutual: Value| json!({"TLS": {"public_key": "a.pem", "Enable_mTLS": mutual}});
+        assert_eq!(
+            missing_protections(&tls(json!(true)), &tls(json!("false"))),
+            ["\"enable_mtls\" in \"tls\" of the service"]
+        );
+        assert!(missing_protections(&tls(json!(true)), &tls(json!("1"))).is_empty());
     }
 }

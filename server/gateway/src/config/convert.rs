@@ -4,12 +4,13 @@
 
 use std::borrow::Cow;
 
+use krakend_document::short_namespace;
 use krakend_redact::push_token;
 use serde_json::{Map, Value};
 
 use super::{
     duration::nanoseconds,
-    levels::{Key, Kind, Level, SERVICE},
+    levels::{Key, Kind, Level, ROUTER, SERVICE},
     report::Strictness,
     unfilled::variable_in,
     walk::Walk,
@@ -152,7 +153,18 @@ impl Conversion<'_> {
     fn map<'v>(&mut self, value: &'v Value, kind: Option<Kind>) -> Cow<'v, Value> {
         match (value, kind) {
             (Value::Array(items), _) if items.is_empty() => Cow::Owned(Value::Object(Map::new())),
-            (Value::Object(_), None) => Cow::Borrowed(value),
+            (Value::Object(map), None) => {
+                let read = map.iter().map(|(name, options)| {
+                    let is_router = short_namespace(name) == "router";
+                    let options = if is_router {
+                        router_options(options)
+                    } else {
+                        Cow::Borrowed(options)
+                    };
+                    (name.as_str(), options)
+                });
+                rebuilt(value, read.collect())
+            }
             (Value::Object(map), Some(kind)) => {
                 let read = map.iter().map(|(name, value)| {
                     let read = self.below(name, |it| it.value(value, kind));
@@ -177,6 +189,18 @@ impl Conversion<'_> {
         });
         rebuilt(value, read.collect())
     }
+}
+
+/// The router's options are matched in any case too, but their values are not converted.
+fn router_options(options: &Value) -> Cow<'_, Value> {
+    let Value::Object(map) = options else {
+        return Cow::Borrowed(options);
+    };
+    let read = map.iter().map(|(written, value)| {
+        let name = meant(map, written, &ROUTER).map_or(written.as_str(), |key| key.name);
+        (name, Cow::Borrowed(value))
+    });
+    rebuilt(options, read.collect())
 }
 
 /// The key that a name stands for; an exact one wins over one in another case.

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use compact_str::CompactString;
 use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub use rewrite::JsonError;
 
@@ -34,6 +35,18 @@ pub enum Json {
 }
 
 const NULL: Json = Json::Text(Bytes::from_static(b"null"));
+
+/// Decodes a client's body as Go does: invalid UTF-8 and lone surrogates, as in a cut emoji, become U+FFFD.
+///
+/// # Errors
+/// The body is not exactly one value of this type.
+pub fn decode_lossy<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(body).or_else(|error| {
+        serde_json::from_slice::<IgnoredAny>(body)?;
+        let repaired = Json::read(&Bytes::copy_from_slice(body)).map_err(|_| error)?;
+        serde_json::from_slice(&repaired.to_bytes())
+    })
+}
 
 impl Json {
     /// The first value of a text; what follows is ignored, as Go's decoder does.

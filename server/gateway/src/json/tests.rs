@@ -133,3 +133,11 @@ fn it_agrees_with_serde_json_about_any_tree() {
         assert_eq!(Json::read(&json.to_bytes()).unwrap(), json);
     }
 }
+
+#[test]
+fn a_body_with_broken_characters_is_decoded_and_one_with_a_tail_is_not() {
+    let decode = |body: &[u8]| super::decode_lossy::<String>(body).ok();
+    assert_eq!(decode(br#""hi \ud83d""#).as_deref(), Some("hi \u{fffd}"));
+    assert_eq!(decode(b"\"Z\xfcrich\"").as_deref(), Some("Z\u{fffd}rich"));
+    assert_eq!(decode(br#""\ud83d" 1"#), None);
+}

@@ -152,14 +152,13 @@ impl Operation {
     }
 
     fn variables_from_body(&self, body: &[u8]) -> Result<Variables, CallError> {
-        let sent: Variables =
-            serde_json::from_str(&String::from_utf8_lossy(body)).map_err(|error| {
-                let message = format!("the body must be a JSON object of variables: {error}");
-                CallError::Refused(Box::new(Refusal::new(
-                    StatusCode::INTERNAL_SERVER_ERROR,
-                    message,
-                )))
-            })?;
+        let sent: Variables = crate::json::decode_lossy(body).map_err(|error| {
+            let message = format!("the body must be a JSON object of variables: {error}");
+            CallError::Refused(Box::new(Refusal::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                message,
+            )))
+        })?;
         let mut variables = self.variables.clone();
         variables.extend(sent);
         Ok(variables)

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::session::Limits;
 use super::tls::{Tls, TlsSettings};
-use crate::config::parse_duration;
+use crate::config::{as_krakend_reads, parse_duration};
 use crate::tls::{TlsError, is_true};
 
 /// hyper's own limit of a request's head, and the least that it takes.
@@ -44,6 +44,12 @@ impl Default for Port {
 impl Port {
     /// What the configuration says. Reads the files that it names, and may wait for the disk.
     pub fn load(root: &Map<String, Value>) -> Result<Self, TlsError> {
+        // KrakenD reads keys in any case and converts types, and so does the check. Endpoints do not concern the port.
+        let members = root.iter().filter(|(key, _)| *key != "endpoints");
+        let service = members.map(|(key, value)| (key.clone(), value.clone()));
+        let service = Value::Object(service.collect());
+        let service = as_krakend_reads(&service);
+        let root = service.as_object().unwrap_or(root);
         let settings = TlsSettings::read(root)?;
         for note in settings.iter().flat_map(|settings| &settings.notes) {
             tracing::warn!("{note}");
@@ -108,5 +114,19 @@ mod tests {
         assert_eq!(read(both), (None, seconds(3)));
         let reading = json!({"idle_timeout": "9s", "read_timeout": "4s"});
         assert_eq!(read(reading), (seconds(9), seconds(4)));
+    }
+
+    #[test]
+    fn keys_count_in_any_case_and_values_in_any_type() {
+        let load = |root: Value| Port::load(root.as_object().expect("an object"));
+        let root = json!({"Max_Header_Bytes": "9000", "Read_Timeout": 1_000_000_000, "extra_config": {"router": {"Use_H2C": true}}});
+        let port = load(root).expect("read");
+        assert_eq!(port.max_head_bytes, 9_000);
+        assert_eq!(port.limits.request, Some(Duration::from_secs(1)));
+        assert!(port.h2c);
+        let error =
+            load(json!({"TLS": {"Enable_mTLS": true}})).expect_err("TLS without a certificate");
+        assert_eq!(error.at, "tls.keys");
+        assert!(load(json!({"tls": {"Disabled": true}})).is_ok());
     }
 }

@@ -109,7 +109,7 @@ impl Schema {
         if body.is_empty() {
             return Some("could not validate an empty body".to_owned());
         }
-        let body = match serde_json::from_slice::<Value>(body) {
+        let body = match crate::json::decode_lossy::<Value>(body) {
             Ok(body) => body,
             Err(error) => return Some(error.to_string()),
         };
