@@ -188,7 +188,11 @@ impl Which {
         };
         let last = follow(client, (fleet, after.id), patience, output).await?;
         let ended = match (action, last.summary.phase) {
-            (Action::Abort, api::RolloutPhase::RolledBack) => Ok(words::line(&last.summary)),
+            (Action::Abort, api::RolloutPhase::RolledBack)
+                if last.summary.unconfirmed_nodes.is_empty() =>
+            {
+                Ok(words::line(&last.summary))
+            }
             _ => verdict(&last.summary, patience),
         };
         conclude(ended, output)

@@ -345,6 +345,10 @@ pub enum Command {
     ReportRefusedEnrollment {
         message: String,
     },
+    /// Removes a node, and rejects its certificates for ever. The node need not have a record.
+    RevokeNode {
+        node_id: NodeId,
+    },
 }
 
 impl Command {
@@ -353,6 +357,7 @@ impl Command {
         match self {
             Self::SetNodeProfile { .. }
             | Self::RegisterNodeWith { .. }
+            | Self::RevokeNode { .. }
             | Self::ReportRefusedEnrollment { .. } => PROFILE_LEVEL,
             Self::AdvanceRollout { step, .. } if matches!(**step, Step::Join(_)) => {
                 MEMBERSHIP_LEVEL

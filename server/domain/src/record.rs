@@ -82,6 +82,8 @@ pub enum RecordKey {
     NodeProfile(NodeId),
     /// A version's status, from feature level 12 on.
     VersionHistory(FleetName, u64),
+    /// The time at which a node was revoked, from feature level 12 on.
+    RevokedNode(NodeId),
 }
 
 /// A persisted record that cannot be read.

@@ -47,6 +47,7 @@ impl Topic {
             | RecordKey::FormerNode(_)
             | RecordKey::Labels(_)
             | RecordKey::NodeProfile(_)
+            | RecordKey::RevokedNode(_)
             | RecordKey::Drift(_) => Some(Self::Nodes),
             RecordKey::Fleet(_)
             | RecordKey::FleetGateway(_)

@@ -102,14 +102,18 @@ impl Cluster {
 
     /// Publishes as the fleet's job does, with the fleet's token.
     pub async fn publish(&self, name: &str, flags: &str, code: i32) -> Result<String> {
+        self.run_as(FLEET_TOKEN, &self.publish_command(name, flags)?, code)
+            .await
+    }
+
+    pub async fn publish_as_admin(&self, name: &str, flags: &str, code: i32) -> Result<String> {
+        self.run(&self.publish_command(name, flags)?, code).await
+    }
+
+    fn publish_command(&self, name: &str, flags: &str) -> Result<String> {
         let file = self.group.dir.path().join(format!("{name}.json"));
         std::fs::write(&file, self.document(name))?;
-        self.run_as(
-            FLEET_TOKEN,
-            &format!("config publish {} {flags}", file.display()),
-            code,
-        )
-        .await
+        Ok(format!("config publish {} {flags}", file.display()))
     }
 
     /// Runs a command of the operator, and expects this exit code.
@@ -118,8 +122,8 @@ impl Cluster {
     }
 
     async fn run_as(&self, token: &str, line: &str, code: i32) -> Result<String> {
-        let mut arguments: Vec<_> = line.split(' ').collect();
-        let is_for_fleet = !line.starts_with("nodes") && !line.starts_with("token");
+        let mut arguments: Vec<_> = line.split_whitespace().collect();
+        let is_for_fleet = line.starts_with("config") || line.starts_with("rollout");
         if is_for_fleet && !line.contains("--fleet") {
             arguments.extend(["--fleet", "edge"]);
         }
@@ -262,6 +266,11 @@ impl Pod {
     /// The same pod after its container was killed.
     pub async fn restarted(mut self) -> Result<Self> {
         self.process.kill().await?;
+        self.started_again()
+    }
+
+    /// The same pod after it has stopped.
+    pub fn started_again(mut self) -> Result<Self> {
         self.process = start(&self.dir, &self.environment)?;
         Ok(self)
     }

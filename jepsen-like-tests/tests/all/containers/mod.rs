@@ -1,6 +1,8 @@
 //! Nodes that come and go as pods do, in a group that is set up from files alone. Plain processes stand in for the containers.
 
+mod certificates;
 mod cluster;
+mod jobs;
 
 use std::time::Duration;
 
@@ -143,22 +145,21 @@ async fn replacing_every_pod_during_a_canary_skips_no_approval() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn racing_jobs_all_succeed_and_their_token_cannot_be_revoked_by_hand() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let job = |name| cluster.publish(name, "--if-empty", 0);
-    tokio::try_join!(job("a"), job("b"), job("c"), job("d"))?;
-    let versions = cluster.get("/v1/fleets/edge/versions").await?;
-    ensure!(versions["versions"][0]["number"] == 1, "{versions}");
-
-    // The target of a rollback must not come from a cache that the publication before it outdated.
-    cluster.get("/v1/fleets").await?;
-    cluster.publish("two", "--yes", 0).await?;
-    let output = cluster.run("config rollback", 0).await?;
-    ensure!(output.contains("v1"), "{output}");
-
-    let output = cluster.run("token revoke fleet-edge", 1).await?;
-    ensure!(output.contains("fleet_token_file"), "{output}");
-    Ok(())
+async fn a_former_canary_leaves_the_aborted_version_without_a_leader() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.publish("one", "--if-empty", 0).await?;
+    let mut canary = cluster.pod("a-canary", &[])?;
+    let _other = cluster.pod("other", &[])?;
+    cluster.comes_to_list(2).await?;
+    cluster.publish("two", "--canary 1 --approval", 0).await?;
+    canary.comes_to_serve("two").await?;
+    canary.stop().await?;
+    cluster.run("rollout abort --wait", 0).await?;
+    // A linearizable read shows that the surviving manager has applied the abort.
+    cluster.get("/v1/nodes").await?;
+    cluster.group.kill(1).await?;
+    cluster.group.kill(2).await?;
+    canary.started_again()?.comes_to_serve("one").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

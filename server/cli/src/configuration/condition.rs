@@ -86,6 +86,12 @@ impl Condition {
         Ok(is_same.then_some(last))
     }
 
+    /// `--if-changed` knows its last input only from the history, so even content that somebody else has just published needs a
+    /// version of its own. Otherwise a later run would undo a rollback of it, or miss a revert.
+    pub fn query_parameter(self) -> Option<String> {
+        self.if_changed.then(|| "even_if_unchanged=true".to_owned())
+    }
+
     /// Prints the response of a publication that changed nothing.
     pub fn report(self, version: &api::VersionSummary, output: Output) -> anyhow::Result<()> {
         let number = version.number;
@@ -112,6 +118,24 @@ pub(super) fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
         && version
             .rollout_phase
             .is_none_or(|it| it == api::RolloutPhase::Complete)
+}
+
+/// The later version that has taken the place of one which did not fail.
+pub(super) async fn successor(
+    client: &ApiClient,
+    fleet: &str,
+    version: &api::VersionSummary,
+) -> anyhow::Result<Option<u64>> {
+    if !matches!(
+        version.status,
+        Some(api::VersionStatus::Served | api::VersionStatus::Ordered)
+    ) {
+        return Ok(None);
+    }
+    let list: api::VersionList = client
+        .get(&format!("/v1/fleets/{}/versions?limit=1", encode(fleet)))
+        .await?;
+    Ok(list.serving_version.filter(|it| *it > version.number))
 }
 
 async fn last_of_this_token(

@@ -91,6 +91,12 @@ impl Publish {
             if super::condition::was_rolled_back_by_hand(&version) {
                 return Ok(());
             }
+            if let Some(later) = super::condition::successor(client, fleet, &version).await? {
+                if output == Output::Table {
+                    tell!("the fleet serves v{later}, which was published after it");
+                }
+                return Ok(());
+            }
             after.wait_for(client, fleet, version.number, output).await
         };
         if let Some(version) = condition.existing(client, fleet, &source.document).await? {
@@ -103,6 +109,7 @@ impl Publish {
                 .allow_warnings
                 .then(|| ALLOW_WARNINGS.to_owned()),
         );
+        parameters.extend(condition.query_parameter());
         let (mut parent, mut confirmed) = (self.parent, self.yes);
         if self.condition.if_empty {
             parent = Some("0".into());

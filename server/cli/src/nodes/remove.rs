@@ -22,11 +22,18 @@ pub struct Remove {
     /// With --state: only those of one fleet
     #[arg(long, requires = "state")]
     fleet: Option<String>,
+    /// Also reject their certificates for ever, as for a stolen machine. A node that never had a seat is named by its whole id
+    #[arg(long)]
+    revoke: bool,
 }
 
 impl Remove {
     pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let nodes = self.select(all(client).await?)?;
+        let known = all(client).await?;
+        if self.revoke {
+            return self.revoke(client, known, output).await;
+        }
+        let nodes = self.select(known)?;
         for node in &nodes {
             delete(client, &path(node, "")).await?;
         }
@@ -34,6 +41,35 @@ impl Remove {
         let text = match &self.state {
             Some(state) if nodes.is_empty() => format!("no node is {state}: nothing was removed"),
             _ => nodes.iter().map(removed).collect::<Vec<_>>().join("\n"),
+        };
+        output.done("remove-node", &names.join(","), &text)
+    }
+
+    async fn revoke(
+        mut self,
+        client: &ApiClient,
+        known: Vec<api::Node>,
+        output: Output,
+    ) -> anyhow::Result<()> {
+        let is_whole_id = |name: &mut String| {
+            name.trim_start_matches("krakend_")
+                .parse::<uuid::Uuid>()
+                .is_ok()
+        };
+        let ids = self.nodes.extract_if(.., is_whole_id);
+        let mut targets: Vec<_> = ids.map(|id| (id.clone(), id)).collect();
+        targets.extend(self.select(known)?.into_iter().map(|it| (it.id, it.name)));
+        for (id, _) in &targets {
+            delete(client, &format!("/v1/nodes/{id}?revoke=true")).await?;
+        }
+        let names: Vec<_> = targets.iter().map(|(_, name)| name.as_str()).collect();
+        let text = if names.is_empty() {
+            "no node matches: nothing was revoked".to_owned()
+        } else {
+            format!(
+                "revoked {}; a valid join secret or token would still enrol a new node",
+                names.join(", ")
+            )
         };
         output.done("remove-node", &names.join(","), &text)
     }

@@ -126,7 +126,7 @@ pub fn removed(node: &api::Node) -> String {
     let name = &node.name;
     match node.state {
         api::NodeState::Active => format!(
-            "removed {name}, but it is still running and will rejoin if a seat is free: run `krakend-node leave` on its machine to remove it permanently"
+            "removed {name}, but it is still running and will rejoin if a seat is free: run `krakend-node leave` on its machine to remove it permanently, or pass --revoke"
         ),
         _ => format!("removed {name}; its seat is free"),
     }

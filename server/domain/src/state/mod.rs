@@ -29,6 +29,7 @@ mod persist;
 mod pruning;
 mod read;
 mod recording;
+mod revoked_nodes;
 mod rollout_members;
 mod rollout_steps;
 mod rollouts;
@@ -131,6 +132,7 @@ pub struct ClusterState {
     pub(crate) bundles: OrdMap<(FleetName, u64), Vec<Digest>>,
     pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
     pub(crate) version_histories: OrdMap<(FleetName, u64), VersionHistory>,
+    pub(crate) revoked_nodes: OrdMap<NodeId, Millis>,
 }
 
 /// Facts about the state as a whole.
@@ -364,6 +366,7 @@ impl Transaction<'_> {
                 registration,
                 profile,
             } => self.apply_register_node_with(registration, profile),
+            Command::RevokeNode { node_id } => self.apply_revoke_node(*node_id),
             Command::ReportRefusedEnrollment { message } => {
                 self.event(EventKind::EnrollmentRefused, message);
                 Ok(Applied::Done)

@@ -84,6 +84,7 @@ impl ClusterState {
             RecordKey::Orders(fleet) => self.orders.get(fleet).map(encode),
             RecordKey::Rollout(fleet, id) => self.rollout(fleet, *id).map(encode),
             RecordKey::Labels(id) => self.labels.get(id).map(encode),
+            RecordKey::RevokedNode(id) => self.revoked_nodes.get(id).map(encode),
             RecordKey::NodeProfile(id) => self.node_profiles.get(id).map(encode),
             RecordKey::VersionHistory(fleet, number) => self
                 .version_histories
@@ -187,6 +188,12 @@ impl ClusterState {
             .chain(
                 (self.version_histories.keys())
                     .map(|it| RecordKey::VersionHistory(it.0.clone(), it.1)),
+            )
+            .chain(
+                self.revoked_nodes
+                    .keys()
+                    .copied()
+                    .map(RecordKey::RevokedNode),
             )
     }
 
@@ -324,6 +331,9 @@ impl ClusterState {
             }
             RecordKey::Labels(id) => {
                 self.labels.insert(*id, decode(&key, value)?);
+            }
+            RecordKey::RevokedNode(id) => {
+                self.revoked_nodes.insert(*id, decode(&key, value)?);
             }
             RecordKey::NodeProfile(id) => {
                 self.node_profiles.insert(*id, decode(&key, value)?);

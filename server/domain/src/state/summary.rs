@@ -255,6 +255,7 @@ fn before_of_nodes(state: &ClusterState, command: &Command) -> Summary {
         }
         | Command::ReturnLease { node_id, .. } => of_node(state, "node-left", *node_id),
         Command::LeaveNode { node_id, .. } => of_node(state, "remove-node", *node_id),
+        Command::RevokeNode { node_id } => of_node(state, "remove-node", *node_id).then("revoked"),
         Command::SetNodeState { node_id, to, .. } => {
             let action = format!("node-{}", format!("{to:?}").to_ascii_lowercase());
             of_node(state, &action, *node_id)

@@ -113,7 +113,7 @@ impl Caller {
         Err(Failure::new(
             StatusCode::UNAUTHORIZED,
             "unauthenticated",
-            "send `Authorization: Bearer TOKEN`; the first token is in <data_dir>/admin-token of every manager",
+            "send `Authorization: Bearer TOKEN`; the first token is in `admin_token_file`, or else in <data_dir>/admin-token of every manager",
         ))
     }
 
@@ -255,6 +255,7 @@ impl Caller {
                 Some(&record.fleet)
             }
             Command::LeaveNode { node_id, .. }
+            | Command::RevokeNode { node_id }
             | Command::DrainNode { node_id, .. }
             | Command::ReportRestart { node_id, .. } => {
                 state.node(*node_id).map(|node| &node.fleet)
@@ -361,7 +362,9 @@ impl Caller {
 /// Of a token or a session by which nobody is let in.
 fn refused(ended: Ended) -> Failure {
     let help = match ended {
-        Ended::Unknown => "the first token is in <data_dir>/admin-token of every manager",
+        Ended::Unknown => {
+            "the first token is in `admin_token_file`, or else in <data_dir>/admin-token of every manager"
+        }
         _ => "an admin can create another with `krakend-cluster-manager token create`",
     };
     let detail = format!("{ended}; {help}");

@@ -56,6 +56,10 @@ pub struct PublishQuery {
     #[serde(default)]
     #[param(max_length = 500)]
     message: String,
+    /// Make a version even if the newest has this content, so that the history has it under this author
+    #[serde(default)]
+    #[param(default = false)]
+    even_if_unchanged: bool,
 }
 
 /// Query of the lists of versions and of rollouts.
@@ -279,6 +283,7 @@ pub async fn publish(
         asked,
         (publication, how, files),
         findings::told(&report),
+        query.even_if_unchanged,
     )
     .await
 }
@@ -289,6 +294,7 @@ pub(super) async fn submit(
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
     (publication, how, files): (Publication, How, Option<Vec<Digest>>),
     warnings: api::Checked,
+    even_if_unchanged: bool,
 ) -> Result<Response, Failure> {
     let (fleet, parent) = (publication.fleet.clone(), publication.parent);
     let digest = publication.digest;
@@ -296,7 +302,7 @@ pub(super) async fn submit(
         let newest = state.newest_version(&fleet);
         newest.is_some_and(|newest| newest.digest == digest)
     };
-    if parent == Some(digest) || api.group.look(is_newest) {
+    if !even_if_unchanged && (parent == Some(digest) || api.group.look(is_newest)) {
         let asked = (caller, headers, request);
         let unchanged = Box::pin(unchanged::answer(
             api,

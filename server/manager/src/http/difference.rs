@@ -242,7 +242,7 @@ pub async fn rollback(
     let (caller, to) = (caller.doing("rollback"), asked.to);
     let asked = (&caller, &headers, &request[..]);
     let files = (api.group).look(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
-    configuration::submit(&api, asked, (publication, how, files), told).await
+    configuration::submit(&api, asked, (publication, how, files), told, false).await
 }
 
 async fn prepare_rollback(

@@ -206,13 +206,23 @@ fn unknown(state: &ClusterState, id: NodeId) -> String {
     )
 }
 
+/// Query of a node's removal.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct RemoveQuery {
+    /// Also reject the node's certificates for ever; needs feature level 12. The id may be that of a node which never had a seat
+    #[serde(default)]
+    #[param(default = false)]
+    revoke: bool,
+}
+
 /// Free the node's seat
 // One that still runs joins again by itself when a seat is free.
 #[utoipa::path(
     delete,
     path = "/v1/nodes/{id}",
     operation_id = "delete_nodes_id",
-    params(common::Node, common::Write),
+    params(common::Node, RemoveQuery, common::Write),
     responses((status = 204)),
     security(("bearer" = ["operator"])),
 )]
@@ -220,14 +230,17 @@ pub async fn remove(
     State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path(id): Path<String>,
+    Query(query): Query<RemoveQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let node_id = parse_id(&id)?;
-    let command = Command::LeaveNode {
-        node_id,
-        hold_seat: false,
+    let (command, action): (_, &[u8]) = if query.revoke {
+        (Command::RevokeNode { node_id }, b"REVOKE node")
+    } else {
+        let hold_seat = false;
+        (Command::LeaveNode { node_id, hold_seat }, b"DELETE node")
     };
-    let request: [&[u8]; 2] = [b"DELETE node", id.as_bytes()];
+    let request = [action, id.as_bytes()];
     let written = write::propose(&api, &caller, &headers, &request, command).await?;
     Ok(written.no_content())
 }

@@ -106,6 +106,11 @@ fn judge(port: &NodePort, chain: &[CertificateDer<'_>]) -> Result<Certified, Unf
     };
     let leaf = chain.first().map(AsRef::as_ref).unwrap_or_default();
     match role_of(leaf) {
+        // With this code a node that still has a valid join secret or token enrols as a new one.
+        Ok(CertifiedRole::Node(id, _)) if port.group.look(|state| state.is_revoked(NodeId(id))) => Err(refused(
+            "certificate-unknown",
+            "an operator revoked this node: with a valid join secret or a new join token it enrols as a new one".into(),
+        )),
         Ok(CertifiedRole::Node(id, fleet)) => Ok(Certified {
             node_id: NodeId(id),
             fleet,

@@ -234,7 +234,8 @@ fn key(token_id: TokenId, nonce: &[u8]) -> String {
 
 /// An id that the node had before is given back only while nobody runs under it.
 async fn choose_id(port: &NodePort, wanted: &[u8]) -> Result<NodeId, Status> {
-    let Some(wanted) = Uuid::from_slice(wanted).ok().map(NodeId) else {
+    let wanted = Uuid::from_slice(wanted).ok().map(NodeId);
+    let Some(wanted) = wanted.filter(|id| !port.group.look(|state| state.is_revoked(*id))) else {
         return Ok(NodeId(Uuid::new_v4()));
     };
     match find(port, FIND_WITHIN, |state| {

@@ -37,7 +37,7 @@ pub enum Admission {
 /// The record of a node that the group counts on. Whom it has taken out, by an operator or because its goodbye was late, must
 /// register again for a seat.
 pub fn registered(state: &ClusterState, node_id: NodeId) -> Option<&NodeRecord> {
-    let node = state.node(node_id)?;
+    let node = state.node(node_id).filter(|_| !state.is_revoked(node_id))?;
     matches!(node.state, NodeState::Active | NodeState::Unreachable).then_some(node)
 }
 

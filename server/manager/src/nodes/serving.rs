@@ -17,6 +17,10 @@ pub(super) struct ServingOffer {
     is_understood: bool,
     /// The version that the node serves, or was sent in this session.
     version: Option<(u64, Digest)>,
+    /// Epoch and generation of the order that the node served when the session began.
+    applied_order: (u64, u64),
+    /// Whether the node refused the version that it was sent.
+    has_refused: bool,
     /// Whether it was told that its fleet has no version.
     knows_fleet_is_empty: bool,
 }
@@ -30,8 +34,20 @@ impl ServingOffer {
             is_understood: hello.takes_serving,
             version: applied
                 .and_then(|it| Some((it.number, digest_from("digest", &it.digest).ok()?))),
+            applied_order: applied.map_or((0, 0), |it| (it.epoch, it.generation)),
+            has_refused: false,
             knows_fleet_is_empty: false,
         }
+    }
+
+    /// Nodes of release 0.1 understand nothing but heartbeats before their welcome.
+    pub fn is_understood(&self) -> bool {
+        self.is_understood
+    }
+
+    /// The node then gets the next version too, because it may have nothing to serve.
+    pub fn note_refusal(&mut self) {
+        self.has_refused = true;
     }
 
     /// For a node without a seat: its first version, and every way back.
@@ -43,14 +59,18 @@ impl ServingOffer {
         Ok(())
     }
 
-    /// Without a leader this manager's state may be behind, so it changes no node's version and calls no fleet empty.
+    /// Without a leader this manager's state may be behind, so it calls no fleet empty, and sends only orders newer than the node's.
     pub async fn start_without_leader(
         &mut self,
         port: &NodePort,
         out: &Outgoing,
     ) -> Result<(), Status> {
         self.knows_fleet_is_empty = true;
-        if self.version.is_none() {
+        let is_newer = port.group.look(|state| {
+            let order = self.due_order(state);
+            order.is_some_and(|it| (state.meta().epoch, it.generation) > self.applied_order)
+        });
+        if is_newer {
             self.send(port, out).await?;
         }
         Ok(())
@@ -68,7 +88,7 @@ impl ServingOffer {
         self.version = state
             .version(&self.fleet, order.version)
             .map(|it| (it.number, it.digest));
-        self.knows_fleet_is_empty = true;
+        (self.knows_fleet_is_empty, self.has_refused) = (true, false);
         say(out, Out::Serving(desired)).await
     }
 
@@ -80,6 +100,7 @@ impl ServingOffer {
             .map_or(base, |node| state.order(node));
         let is_due = match &self.version {
             None => order.version > 0 || !self.knows_fleet_is_empty,
+            Some((number, _)) if self.has_refused => order.version != *number,
             Some((number, digest)) => {
                 order.version == base.version
                     && base.version > 0

@@ -90,7 +90,7 @@ async fn drive(
     if !leadership.is_me && has_leader {
         return say(out, redirect(port)).await;
     }
-    let (node_id, fleet) = (certified.node_id, certified.fleet);
+    let (node_id, fleet) = (certified.node_id, certified.fleet.clone());
     let hello = first_message(&mut messages).await?;
     let mut offer = ServingOffer::new(node_id, fleet.clone(), &hello);
     if !has_leader {
@@ -99,7 +99,7 @@ async fn drive(
     if !leadership.is_me {
         return say(out, redirect(port)).await;
     }
-    let kept = waiting::for_seat(port, node_id, &mut offer, &mut messages, out).await;
+    let kept = waiting::for_seat(port, &certified, &mut offer, &mut messages, out).await;
     if kept.is_err() {
         port.sessions.hung_up(node_id);
     }
@@ -201,7 +201,7 @@ async fn talk(
 ) -> Result<(), Status> {
     let SessionNode {
         node_id,
-        mut certificate,
+        certificate,
         labels,
         profile,
     } = node;
@@ -283,8 +283,9 @@ async fn talk(
                 let Some(incoming) = incoming.message else { continue };
                 if let In::CertificateKept(kept) = &incoming {
                     if let Some(newer) = super::certified::kept(port, node_id, &kept.certificate_pem) {
-                        certificate = newer;
                         record_certificate(port, node_id, newer).await?;
+                        // Downloads are judged by this connection's certificate, which will expire or lose its authority.
+                        return say(out, waiting::ask_anew(port)).await;
                     }
                     continue;
                 }

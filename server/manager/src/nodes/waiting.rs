@@ -8,11 +8,15 @@ use std::{
 };
 
 use krakend_domain::{NodeId, Topic};
-use krakend_proto::{node as wire, node::manager_message::Message as Out};
+use krakend_proto::{
+    node as wire,
+    node::{manager_message::Message as Out, node_message::Message as In},
+};
 use tonic::{Status, Streaming};
 
 use super::{
     NodePort,
+    certified::{Certified, trust},
     enroll::managers,
     serving::ServingOffer,
     session::{HEARTBEAT, Outgoing, say},
@@ -21,6 +25,8 @@ use crate::clock;
 
 /// Then the question is answered with a refusal, which the node asks again.
 const KEEP: Duration = Duration::from_secs(60);
+/// A waiting node renews its certificate well within [`KEEP`].
+const MAX_RENEWAL_SPREAD_MS: u64 = 10_000;
 /// Further nodes are refused at once, and ask every few seconds: each question kept is an open stream, and wakes with each change
 /// of a node.
 const MAX_KEPT: usize = 1_024;
@@ -101,11 +107,12 @@ pub enum Kept {
 /// Keeps the question of a node that was refused a seat lately, while there is none and this manager leads.
 pub(super) async fn for_seat(
     port: &NodePort,
-    node_id: NodeId,
+    certified: &Certified,
     offer: &mut ServingOffer,
     messages: &mut Streaming<wire::NodeMessage>,
     out: &Outgoing,
 ) -> Result<Kept, Status> {
+    let node_id = certified.node_id;
     let Some(order) = port.sessions.waits(node_id) else {
         return Ok(Kept::Answer);
     };
@@ -123,6 +130,8 @@ pub(super) async fn for_seat(
     let mut beat = tokio::time::interval(HEARTBEAT);
     let over = tokio::time::sleep(KEEP);
     tokio::pin!(over);
+    let mut ring = port.trust.changes();
+    ring.mark_changed();
     loop {
         if !leader.borrow_and_update().is_me || has_seat(port, node_id) {
             return Ok(Kept::AskAnew);
@@ -136,6 +145,12 @@ pub(super) async fn for_seat(
             _ = versions.changed() => {}
             _ = nodes.changed() => {}
             _ = license.changed() => {}
+            // Like any node, it needs the current authorities and a current certificate to follow a rollback.
+            Ok(()) = ring.changed(), if offer.is_understood() => {
+                let mut trust = trust(port, &certified.certificate);
+                trust.spread_ms = trust.spread_ms.min(MAX_RENEWAL_SPREAD_MS);
+                say(out, Out::Trust(trust)).await?;
+            }
             _ = beat.tick() => {
                 port.sessions.waits(node_id);
                 let beat = super::heartbeat(port);
@@ -144,8 +159,10 @@ pub(super) async fn for_seat(
             () = &mut over => return Ok(Kept::Answer),
             () = port.stop.cancelled() => return Err(Status::unavailable("this manager is stopping")),
             message = messages.message() => {
-                if message?.is_none() {
-                    return Err(Status::cancelled("the node hung up"));
+                match message?.ok_or_else(|| Status::cancelled("the node hung up"))?.message {
+                    Some(In::CertificateKept(_)) => return Ok(Kept::AskAnew),
+                    Some(In::Acknowledgement(it)) if !it.refusal.is_empty() => offer.note_refusal(),
+                    _ => {}
                 }
             }
         }

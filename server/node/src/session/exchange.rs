@@ -321,7 +321,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// Fetches a new certificate over this session's connection; it counts from the next one on.
+    /// Fetches a new certificate over this session's connection; the manager then asks for a new session, which uses it.
     fn renew(&self, spread_ms: u64, out: mpsc::Sender<NodeMessage>) -> JoinHandle<()> {
         let (store, client) = (self.follower.store.clone(), self.connection.client.clone());
         let pause = Duration::from_millis(rand::random_range(0..=spread_ms));

@@ -273,6 +273,7 @@ fn is_of_nodes(command: &Command) -> bool {
             | Command::SetMetricsAddress { .. }
             | Command::SetNodeProfile { .. }
             | Command::RegisterNodeWith { .. }
+            | Command::RevokeNode { .. }
             | Command::ReportTrouble { .. }
             | Command::ReportGossip { .. }
             | Command::ReportDrift { .. }

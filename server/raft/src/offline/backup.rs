@@ -177,6 +177,7 @@ fn kind(key: &RecordKey) -> &'static str {
         RecordKey::Certificate(_) => "certificates",
         RecordKey::Fleet(_) | RecordKey::FleetGateway(_) => "fleets",
         RecordKey::Version(..) => "versions",
+        RecordKey::RevokedNode(_) => "revoked node",
         RecordKey::VersionHistory(..) => "version history",
         RecordKey::StagedBody(_) | RecordKey::StagedChunk(..) => "unpublished documents",
         RecordKey::License => "licences",

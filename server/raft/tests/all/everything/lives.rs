@@ -181,7 +181,11 @@ pub fn of_level_12() -> Vec<Step> {
         ephemeral: false,
     };
     let node_id = krakend_domain::NodeId(super::NODES[0]);
-    vec![always(Command::SetNodeProfile { node_id, profile })]
+    let revoked = krakend_domain::NodeId(uuid::Uuid::from_u128(0xbad));
+    vec![
+        always(Command::SetNodeProfile { node_id, profile }),
+        always(Command::RevokeNode { node_id: revoked }),
+    ]
 }
 
 /// Its answer is kept for the key.

@@ -75,6 +75,7 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::File(..) => "file",
         RecordKey::Bundle(..) => "bundle",
         RecordKey::NodeProfile(_) => "node profile",
+        RecordKey::RevokedNode(_) => "revoked node",
         RecordKey::VersionHistory(..) => "version history",
     }
 }
@@ -126,7 +127,7 @@ pub fn kinds_of(level: u32) -> Vec<&'static str> {
         ]);
     }
     if level >= 12 {
-        kinds.extend(["node profile", "version history"]);
+        kinds.extend(["node profile", "version history", "revoked node"]);
     }
     kinds
 }

@@ -1,0 +1,65 @@
+//! Publishing jobs that run again with every synchronisation.
+
+use anyhow::{Result, ensure};
+
+use super::cluster::Cluster;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn racing_jobs_all_succeed_and_their_token_cannot_be_revoked_by_hand() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let job = |name| cluster.publish(name, "--if-empty", 0);
+    tokio::try_join!(job("a"), job("b"), job("c"), job("d"))?;
+    let versions = cluster.get("/v1/fleets/edge/versions").await?;
+    ensure!(versions["versions"][0]["number"] == 1, "{versions}");
+
+    // The target of a rollback must not come from a cache that the publication before it outdated.
+    cluster.get("/v1/fleets").await?;
+    cluster.publish("two", "--yes", 0).await?;
+    let output = cluster.run("config rollback", 0).await?;
+    ensure!(output.contains("v1"), "{output}");
+
+    let output = cluster.run("token revoke fleet-edge", 1).await?;
+    ensure!(output.contains("fleet_token_file"), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_caught_up_with_a_hotfix_undoes_no_rollback_and_misses_no_revert() -> Result<()>
+{
+    const JOB: &str = "--if-changed --wait";
+    let cluster = Cluster::start(1).await?;
+    let pod = cluster.pod("pod", &[])?;
+    cluster.publish("one", JOB, 0).await?;
+    cluster.publish_as_admin("hotfix", "--wait", 0).await?;
+    let output = cluster.publish("one", JOB, 0).await?;
+    ensure!(output.contains("the fleet serves v2"), "{output}");
+
+    cluster.publish("hotfix", JOB, 0).await?;
+    cluster.run("config rollback --wait", 0).await?;
+    cluster.publish("hotfix", JOB, 0).await?;
+    ensure!(pod.serves().await? == "one");
+
+    cluster.publish_as_admin("two", "--wait", 0).await?;
+    cluster.publish("two", JOB, 0).await?;
+    cluster.publish("hotfix", JOB, 0).await?;
+    ensure!(pod.serves().await? == "hotfix");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_of_a_lost_history_does_not_count_as_applied() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let pod = cluster.pod("pod", &[])?;
+    for name in ["one", "two", "three"] {
+        cluster.publish(name, "--wait", 0).await?;
+    }
+    cluster.group.kill(0).await?;
+    std::fs::remove_dir_all(cluster.group.managers[0].data_dir())?;
+    cluster.group.restart(0)?;
+    cluster.comes_to_list(1).await?;
+    cluster
+        .publish("four", "--if-changed --wait --timeout 3s", 4)
+        .await?;
+    ensure!(pod.serves().await? == "three");
+    Ok(())
+}
