@@ -107,7 +107,7 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
     };
 
     let said = staged.run(&publish, 3).await?;
-    ensure!(said.contains("the secret api-key is missing"), "{said}");
+    ensure!(said.contains("${secret:api-key} is missing"), "{said}");
     (0..NODES).try_for_each(|at| set_secret(at, SECRET))?;
     let said = staged.run(&publish, 3).await?;
     ensure!(

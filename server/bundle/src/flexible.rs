@@ -99,10 +99,22 @@ pub struct Rendered {
 
 /// Whether a variable's name suggests a secret.
 pub fn is_secret_variable(name: &str) -> bool {
+    is_certainly_secret(name) || may_name_secret(name)
+}
+
+fn is_certainly_secret(name: &str) -> bool {
     /// Usual in variables, but too ambiguous for the keys of a document.
     const SUFFIXES: [&str; 6] = ["_PASS", "_PWD", "_PW", "_PAT", "_DSN", "_SALT"];
     let upper = name.to_ascii_uppercase();
-    is_secret_name(name) || may_name_secret(name) || SUFFIXES.iter().any(|it| upper.ends_with(it))
+    is_secret_name(name) || SUFFIXES.iter().any(|it| upper.ends_with(it))
+}
+
+/// Whether this value of a variable must not be stored in a version. `ROLES_KEY=realm.roles` and `AUTH=on` may.
+pub(crate) fn is_secret_value(name: &str, value: &str) -> bool {
+    let is_words = value
+        .chars()
+        .all(|it| it.is_ascii_alphabetic() || "._-/:".contains(it));
+    !is_trivial_value(value) && (is_certainly_secret(name) || (may_name_secret(name) && !is_words))
 }
 
 /// Whether a variable holds the programs' own settings or tokens, which a bundle must not read.

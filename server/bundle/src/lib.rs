@@ -36,7 +36,9 @@ pub use manifest::{FileRef, KEY, MAX_BYTES, Manifest};
 pub use node_rendering::{NodeRendering, hide, preview_digest};
 pub use paths::{for_each_file, inside};
 pub use preview::{Preview, PreviewError, Previewer};
-pub use references::{Kind, Reference, escape_values, has_reference, has_secret};
+pub use references::{
+    Kind, Reference, escape_values, has_reference, has_secret, replace_references,
+};
 pub use resolve::{Given, Machine, Resolved, resolve};
 pub use spec::{Answered, Spec};
 pub use template_record::TemplateRecord;

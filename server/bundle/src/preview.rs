@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_document::{Format, FormatError};
-use krakend_redact::{is_secret_name, without_secrets};
+use krakend_redact::without_secrets;
 use krakend_template::{RenderOptions, Variable, VariableUse, VariableUses};
 
 use crate::files::FileSource;
 use crate::flexible::{
-    Flexible, FlexibleError, Gap, GapKind, is_reserved_variable, is_secret_variable,
-    is_trivial_value,
+    Flexible, FlexibleError, Gap, GapKind, is_reserved_variable, is_secret_value,
+    is_secret_variable, is_trivial_value,
 };
 use crate::markers::{
     close_cut_markers, has_dollar_before_marker, marker, references_suffice, text_reference,
@@ -30,12 +30,12 @@ pub enum PreviewError {
     #[error(transparent)]
     Render(#[from] FlexibleError),
     #[error(
-        "--var {0} would put a secret into the version: set {0} on the nodes, in `secrets_dir` or the environment"
+        "--var {0} would put a secret into the version: set {0} on the nodes, in `secrets_dir` or the environment; if the preview needs a value, make one up and pass --example {0}=VALUE"
     )]
     SecretValue(String),
     #[error("the rendered template is {0}")]
     Format(#[from] FormatError),
-    #[error("{reason}\nthe preview was rendered without {}: give typical values with --var NAME=VALUE", unknown.join(", "))]
+    #[error("{reason}\nthe preview was rendered without {}: give typical values with --var NAME=VALUE, or made-up ones for secrets with --example", unknown.join(", "))]
     NeedsValues {
         reason: String,
         unknown: Vec<String>,
@@ -74,6 +74,8 @@ pub struct Previewer<'p> {
     files: &'p dyn FileSource,
     uses: VariableUses,
     known: BTreeMap<String, String>,
+    /// Made-up values, for the preview alone.
+    examples: BTreeMap<String, String>,
     keeps_own_references: bool,
 }
 
@@ -93,7 +95,7 @@ impl<'p> Previewer<'p> {
         let uses = flexible.variable_uses();
         let is_read = |name: &str| uses.has_computed_names || uses.named.contains_key(name);
         let mut given = values.iter().filter(|(name, _)| is_read(name));
-        if let Some((name, _)) = given.find(|it| is_secret_name(it.0) && !is_trivial_value(it.1)) {
+        if let Some((name, _)) = given.find(|it| is_secret_value(it.0, it.1)) {
             return Err(PreviewError::SecretValue(name.clone()));
         }
         let mut known = values.clone();
@@ -112,8 +114,17 @@ impl<'p> Previewer<'p> {
             files,
             uses,
             known,
+            examples: BTreeMap::new(),
             keeps_own_references,
         })
+    }
+
+    /// Renders the preview with these values, which no node gets: each must have its own.
+    #[must_use]
+    pub fn with_examples(mut self, examples: &BTreeMap<String, String>) -> Self {
+        self.known.retain(|name, _| !examples.contains_key(name));
+        self.examples.clone_from(examples);
+        self
     }
 
     /// The values that hold on nodes which have none of their own.
@@ -196,6 +207,21 @@ impl<'p> Previewer<'p> {
         }))
     }
 
+    /// The document with placeholders for the variables that the publisher knows, too. It shows which files they select.
+    pub fn without_values(&self) -> Option<String> {
+        let blind = Self {
+            uses: self.uses.clone(),
+            known: BTreeMap::new(),
+            examples: self.examples.clone(),
+            ..*self
+        };
+        let mut variables = |name: &str| blind.variable(name, Unknown::SetPlaceholder);
+        let rendered = self
+            .flexible
+            .render(self.files, &mut variables, &RenderOptions::default());
+        blind.document(&rendered.ok()?.text).ok()
+    }
+
     /// Renders the preview of a template that each node renders itself.
     ///
     /// # Errors
@@ -255,6 +281,7 @@ impl<'p> Previewer<'p> {
                     .contains(&marker(&reference(name, kind, None)))
             };
             self.uses.named.get(*name) == Some(&VariableUse::Printed { default: None })
+                || self.examples.contains_key(*name)
                 || [Kind::Text, Kind::Secret].into_iter().any(shows)
         };
         let mut required: BTreeSet<String> = read.iter().filter(is_required).cloned().collect();
@@ -334,6 +361,7 @@ impl<'p> Previewer<'p> {
                 Variable::Plain(marker_with(default.as_deref()))
             }
             (_, Some(value)) => Variable::Plain(value.clone()),
+            _ if self.examples.contains_key(name) => Variable::Plain(self.examples[name].clone()),
             _ if matches!(way, Unknown::UnsetPlaceholder | Unknown::SetPlaceholder)
                 && is_name(name) =>
             {

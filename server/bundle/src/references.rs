@@ -124,6 +124,15 @@ fn escaped(text: &str, pieces: &[&str]) -> String {
     between.join(&longest.replace("${", "$${"))
 }
 
+/// The text with each reference replaced.
+pub fn replace_references(text: &str, value: impl Fn(&Reference<'_>) -> String) -> String {
+    let replace = |part: Part<'_>| match part {
+        Part::Text(text) => text.to_owned(),
+        Part::Reference(reference) => value(&reference),
+    };
+    parts(text).into_iter().map(replace).collect()
+}
+
 pub fn has_reference(text: &str) -> bool {
     parts(text)
         .iter()

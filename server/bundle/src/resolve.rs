@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use crate::references::{Part, parts};
-use crate::{FileRef, KEY, Kind, Manifest, Reference, for_each_file, hide, is_trivial_value};
+use crate::{
+    FileRef, KEY, Kind, Manifest, Reference, for_each_file, hide, inside, is_trivial_value,
+};
 
 /// Names that one refusal lists.
 pub(crate) const MAX_TOLD: usize = 20;
@@ -74,7 +76,7 @@ impl Filler<'_> {
                 return Some(value);
             }
             Ok(None) if reference.kind == Kind::Secret => format!(
-                "the secret {name} is missing: put it into a file of that name in `secrets_dir`, or into the node's environment"
+                "${{secret:{name}}} is missing: put it into a file of that name in `secrets_dir`, or into the node's environment"
             ),
             Ok(None) => match self
                 .defaults
@@ -184,8 +186,16 @@ pub(crate) fn resolve_value(
         (resolved.secrets, resolved.changed) = (filler.secrets, filler.changed);
     }
     for_each_file(&mut root, &mut |path, _| {
-        if let Some(file) = manifest.files.get(path) {
-            let there = machine.path(path, file);
+        // A rendering may spell a path differently than its publisher expected, such as with `./` in front.
+        let by_location = || {
+            let location = inside(path)?;
+            manifest
+                .files
+                .iter()
+                .find(|it| inside(it.0).as_ref() == Some(&location))
+        };
+        if let Some((name, file)) = manifest.files.get_key_value(path).or_else(by_location) {
+            let there = machine.path(name, file);
             resolved
                 .paths
                 .insert(there.clone(), std::mem::replace(path, there));
@@ -322,7 +332,7 @@ mod tests {
         let refusal = resolved(&document, &manifest()).err().expect("refused");
         for part in [
             "the variable ONE is not set",
-            "the secret STAGE is missing",
+            "${secret:STAGE} is missing",
             "HOST must be JSON",
         ] {
             assert!(refusal.contains(part), "{refusal}");

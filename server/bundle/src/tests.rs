@@ -437,6 +437,70 @@ fn a_value_is_not_searched_for_references() {
 }
 
 #[test]
+fn a_settings_file_is_missed_however_it_is_reached() {
+    for condition in [
+        r#"index . "auth-config""#,
+        r#"(dict "root" .).root.auth"#,
+        r#"dig "auth" "on" false ."#,
+        r#"get $ "auth""#,
+    ] {
+        let main = format!("{{ {{{{ if {condition} }}}}\"a\": 1{{{{ end }}}} }}");
+        let gaps = publish(&main, &[]).expect(condition).preview.gaps;
+        assert!(
+            matches!(&gaps[..], [Gap { kind: GapKind::Settings { name }, .. }] if name.starts_with("auth")),
+            "{condition}: {gaps:?}"
+        );
+    }
+    let optional = r#"{ {{ if or (hasKey . "auth") (index . (env "X")) }}"a": 1{{ end }} }"#;
+    assert!(
+        publish(optional, &[])
+            .expect("published")
+            .preview
+            .gaps
+            .is_empty()
+    );
+}
+
+#[test]
+fn a_secret_is_no_default_and_an_example_stays_in_the_preview() {
+    let main =
+        r#"{"p": "{{ (env "DB_PASS" | mustFromJson).password }}", "k": "{{ env "ROLES_KEY" }}"}"#;
+    let sources = StoredSources(BTreeMap::new());
+    let flexible = Flexible::load(&Layout::default(), main, &sources).expect("parsed");
+    let pair = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
+    let with =
+        |name, value| Previewer::new(&flexible, &sources, &pair(name, value), &|_| None, false);
+    assert!(with("DB_PASS", "hunter").is_err() && with("ROLES_KEY", "c2VjcmV0MQ==").is_err());
+    let previewer = with("ROLES_KEY", "realm_access.roles").expect("no secret");
+    assert!(previewer.for_nodes().is_err());
+    let previewer = previewer.with_examples(&pair("DB_PASS", r#"{"password": "made-up"}"#));
+    let preview = previewer.for_nodes().expect("rendered");
+    assert!(preview.document.contains("made-up") && !previewer.known().contains_key("DB_PASS"));
+    assert!(
+        preview
+            .required_on_nodes
+            .is_some_and(|it| it.contains("DB_PASS"))
+    );
+}
+
+#[test]
+fn a_bundled_file_is_found_under_any_spelling_of_its_path() {
+    let main = with_namespaces(
+        r#""auth/validator": {"jwk_local_path": "{{ env "D" | default "./keys" }}/jwk.json"}"#,
+    );
+    let mut published = publish(&main, &[]).expect("published");
+    published
+        .manifest
+        .files
+        .insert("keys/jwk.json".into(), FileRef::of(b"{}"));
+    let served = published.on(&[]).expect("resolved");
+    assert_eq!(
+        served["endpoints"][0]["extra_config"]["auth/validator"]["jwk_local_path"],
+        "keys/jwk.json"
+    );
+}
+
+#[test]
 fn a_value_that_reaches_beyond_its_reference_is_read_as_krakend_reads_it() {
     let main =
         r#"{"deny": ["{{ env "F" }}"], "n": {{ env "N" }}, "quoted": {{ env "Q" | quote }}}"#;

@@ -330,14 +330,42 @@ impl<'a> Executor<'a> {
             literal => (literal_value(literal), &[][..]),
         };
         let receiver = receiver?;
-        if let (Value::Map(map), Value::Map(settings), [name, ..]) =
-            (&receiver, &self.settings, fields)
-            && Rc::ptr_eq(map, settings)
-            && map.get(name).is_none()
-        {
-            self.context.record_missing_settings(name);
-        }
+        self.note_missing_settings(&receiver, fields.iter().map(SmolStr::as_str));
         select_fields(receiver, fields, &arguments)
+    }
+
+    /// Records the settings file that is missing if `path` leads from `value` through the settings, as `.root.auth` can.
+    fn note_missing_settings<'p>(&mut self, value: &Value, path: impl Iterator<Item = &'p str>) {
+        let mut current = value.clone();
+        for key in path {
+            let Value::Map(map) = &current else { return };
+            let Some(next) = map.get(key) else {
+                if matches!(&self.settings, Value::Map(settings) if Rc::ptr_eq(map, settings)) {
+                    self.context.record_missing_settings(key);
+                }
+                return;
+            };
+            current = next;
+        }
+    }
+
+    /// The same for the functions that look keys up. A computed key may be absent on purpose, so only literal ones count.
+    fn note_missing_lookup(&mut self, function: &str, operands: &[Expr], values: &[Value]) {
+        let (map, keys) = match function {
+            "index" | "get" => (values.first(), operands.get(1..)),
+            "dig" => (
+                values.last(),
+                operands.get(..values.len().saturating_sub(2)),
+            ),
+            _ => return,
+        };
+        let literals = keys.into_iter().flatten().map_while(|key| match key {
+            Expr::String(_, text) => Some(&**text),
+            _ => None,
+        });
+        if let Some(map) = map {
+            self.note_missing_settings(map, literals);
+        }
     }
 
     fn call_function(
@@ -365,6 +393,7 @@ impl<'a> Executor<'a> {
         }
         values.extend(arguments.piped);
         self.context.line = line;
+        self.note_missing_lookup(name, arguments.operands, &values);
         function.call(name, values, &mut self.context)
     }
 

@@ -1,6 +1,6 @@
 //! What is published: a file as it is, or a directory with the files that its configuration names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -48,6 +48,9 @@ pub struct Reading {
     /// The value of a variable on nodes that have none of their own, and in a template's preview; can be repeated
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = variable)]
     values: Vec<(String, String)>,
+    /// A made-up value for a template's preview only, such as for a secret that it takes apart; every node must have its own
+    #[arg(long = "example", value_name = "NAME=VALUE", value_parser = variable)]
+    examples: Vec<(String, String)>,
     /// Accept a protection that has no effect, such as a misspelt token check, and a template's missing includes, settings and values
     #[arg(long)]
     pub allow_warnings: bool,
@@ -225,6 +228,7 @@ impl Reading {
             main,
             text: &text,
             values: &self.values(),
+            examples: &self.examples.iter().cloned().collect(),
             has_references: self.has_references() || has_secrets,
             allows_gaps: self.allow_warnings,
         };
@@ -233,6 +237,7 @@ impl Reading {
         } else {
             None
         };
+        let mut selectable = BTreeSet::new();
         let mut draft = match rendered {
             None => self.plain(&dir.join(main), text, has_secrets)?,
             Some(rendered) => {
@@ -241,15 +246,10 @@ impl Reading {
                     render: rendered.render,
                     ..Manifest::default()
                 };
+                selectable = rendered.selectable_paths;
                 for (name, text) in rendered.sources {
-                    let paths = manifest
-                        .variables
-                        .is_some()
-                        .then(|| template::possible_paths(dir, &text));
-                    for path in paths.unwrap_or_default() {
-                        if let Some(found) = locate(dir, &path) {
-                            manifest.files.insert(path, source.add(content_of(&found)?));
-                        }
+                    if manifest.variables.is_some() {
+                        selectable.extend(template::possible_paths(dir, &text));
                     }
                     manifest.sources.insert(name, source.add(text.into_bytes()));
                 }
@@ -261,6 +261,17 @@ impl Reading {
                 }
             }
         };
+        if let Some(values) = &draft.manifest.variables {
+            selectable.extend(template::selectable_paths(dir, &draft.text, values));
+        }
+        for path in selectable {
+            if let Some(found) = locate(dir, &path) {
+                draft
+                    .manifest
+                    .files
+                    .insert(path, source.add(content_of(&found)?));
+            }
+        }
         draft
             .manifest
             .files

@@ -5,7 +5,7 @@ mod layout;
 mod scripts;
 mod with_krakend;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Context;
@@ -21,7 +21,7 @@ use super::source::listed;
 use crate::{client::ApiClient, nodes};
 
 pub use layout::recorded_layout;
-pub use scripts::possible_paths;
+pub use scripts::{possible_paths, selectable_paths};
 
 /// The feature level from which nodes can be told to render.
 const NODE_RENDERING_LEVEL: u32 = 12;
@@ -35,6 +35,8 @@ pub struct TemplateRequest<'r> {
     pub text: &'r str,
     /// Those of `--var`.
     pub values: &'r BTreeMap<String, String>,
+    /// Those of `--example`.
+    pub examples: &'r BTreeMap<String, String>,
     /// Whether a `${NAME}` in the template's text is a reference.
     pub has_references: bool,
     pub allows_gaps: bool,
@@ -48,6 +50,8 @@ pub struct RenderedTemplate {
     /// As in the manifest.
     pub variables: Option<BTreeMap<String, String>>,
     pub render: Option<NodeRendering>,
+    /// The files that other values of the variables may select.
+    pub selectable_paths: BTreeSet<String>,
     /// For the publisher to read.
     pub notes: Vec<String>,
 }
@@ -64,8 +68,10 @@ pub fn is_certainly_template(main: &str, text: &str) -> bool {
 
 /// A valid document may hold `{{` for other reasons, such as Lua tables, so it takes another sign.
 pub fn may_be_template(main: &str, text: &str, dir: &Path) -> bool {
-    let has_sign =
-        Layout::is_enabled() || layout::has_usual_directories(dir) || reads_variables(text);
+    let has_sign = Layout::is_enabled()
+        || Layout::from_environment("") != Layout::default()
+        || layout::has_usual_directories(dir)
+        || reads_variables(text);
     is_certainly_template(main, text) || (text.contains("{{") && has_sign)
 }
 
@@ -81,7 +87,8 @@ impl TemplateRequest<'_> {
         let has_references = self.has_references || sources.values().any(|it| has_secret(it));
         let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
         let previewer =
-            Previewer::new(&flexible, &files, self.values, &environment, has_references)?;
+            Previewer::new(&flexible, &files, self.values, &environment, has_references)?
+                .with_examples(self.examples);
         let mut notes = Vec::new();
         let preview = match self.preview(&previewer).await {
             Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
@@ -120,7 +127,9 @@ impl TemplateRequest<'_> {
         } else {
             self.values
         };
+        let blind = render.as_ref().and_then(|_| previewer.without_values());
         Ok(Some(RenderedTemplate {
+            selectable_paths: selectable_paths(self.dir, &blind.unwrap_or_default(), self.values),
             variables: preview.has_references.then(|| variables.clone()),
             document: preview.document,
             sources,

@@ -35,7 +35,7 @@ pub fn judge(
         .partition(|it| is_secret_variable(it));
     if !secrets.is_empty() {
         lines.push(format!(
-            "a preview never has the secret {}: if only parts of it are missing, pass --allow-warnings",
+            "a preview never has the secret {}: make up a value with --example NAME=VALUE",
             secrets.join(", ")
         ));
     }

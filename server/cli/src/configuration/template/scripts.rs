@@ -1,9 +1,9 @@
 //! Finds the scripts, queries and key sets that a template may name on some node, although its preview does not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use krakend_bundle::inside;
+use krakend_bundle::{for_each_file, has_reference, inside, replace_references};
 use serde_json::Value;
 
 use crate::configuration::source::{listed, locate};
@@ -29,34 +29,73 @@ pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
     );
     let text = without_actions(text);
     for (pattern, is_key_set) in quoted_paths(&text) {
-        let Some((prefix, _)) = pattern.split_once(ACTION) else {
-            continue;
-        };
-        let suffix = pattern.rsplit(ACTION).next().unwrap_or_default();
-        // The branches of an `if` may each hold a whole path.
-        paths.extend(pattern.split(ACTION).map(str::to_owned));
-        let parent = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
-        let below = inside(parent).unwrap_or_else(|| ".".to_owned());
-        let names = listed(dir, &below).unwrap_or_default();
-        let spelt = names
-            .iter()
-            .map(|name| format!("{parent}{}", &name[below.len() + 1..]));
-        paths.extend(spelt.filter(|path| {
-            let computed = path
-                .strip_prefix(prefix)
-                .and_then(|it| it.strip_suffix(suffix));
-            let is_of_kind = || {
-                if is_key_set {
-                    holds_keys(dir, path)
-                } else {
-                    is_script(path)
-                }
-            };
-            computed.is_some_and(|it| !it.contains('/')) && is_of_kind()
-        }));
+        paths.extend(matching_paths(dir, pattern, is_key_set));
     }
     paths.retain(|path| locate(dir, path).is_some());
     paths
+}
+
+/// The files of `dir` that the paths with references in a rendered `document` may become. `values` are those of `--var`.
+pub fn selectable_paths(
+    dir: &Path,
+    document: &str,
+    values: &BTreeMap<String, String>,
+) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    for_each_file(
+        &mut serde_json::from_str(document).unwrap_or_default(),
+        &mut |path, key| {
+            if !has_reference(path) || !["sources", "query_path", KEY_SET_OPTION].contains(&key) {
+                return;
+            }
+            let pattern = replace_references(path, |_| ACTION.to_owned());
+            paths.extend(matching_paths(dir, &pattern, key == KEY_SET_OPTION));
+            let with_defaults = replace_references(path, |it| {
+                let value = values.get(it.name).map(String::as_str);
+                value.or(it.default).unwrap_or(ACTION).to_owned()
+            });
+            paths.extend(matching_paths(dir, &with_defaults, key == KEY_SET_OPTION));
+            paths.insert(with_defaults);
+        },
+    );
+    paths.retain(|path| locate(dir, path).is_some());
+    paths
+}
+
+/// The paths that fit `pattern`, in which each [`ACTION`] stands for part of a name.
+fn matching_paths(dir: &Path, pattern: &str, is_key_set: bool) -> Vec<String> {
+    let Some((prefix, _)) = pattern.split_once(ACTION) else {
+        return Vec::new();
+    };
+    let suffix = pattern.rsplit(ACTION).next().unwrap_or_default();
+    let parent = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
+    let below = inside(parent).unwrap_or_else(|| ".".to_owned());
+    let names = listed(dir, &below).unwrap_or_default();
+    let spelt = names
+        .iter()
+        .map(|name| format!("{parent}{}", &name[below.len() + 1..]));
+    let depth = pattern.matches('/').count();
+    let fitting = spelt.filter(|path| {
+        let computed = path
+            .strip_prefix(prefix)
+            .and_then(|it| it.strip_suffix(suffix));
+        let has_all_parts = || {
+            path.matches('/').count() == depth && pattern.split(ACTION).all(|it| path.contains(it))
+        };
+        let fits = computed.is_some_and(|it| !it.contains('/') || has_all_parts());
+        let is_of_kind = || {
+            if is_key_set {
+                holds_keys(dir, path)
+            } else {
+                is_script(path)
+            }
+        };
+        fits && is_of_kind()
+    });
+    // The branches of an `if` may each hold a whole path.
+    fitting
+        .chain(pattern.split(ACTION).map(str::to_owned))
+        .collect()
 }
 
 fn is_script(path: &str) -> bool {
@@ -105,6 +144,23 @@ mod tests {
         ] {
             std::fs::write(dir.path().join(name), content).expect("written");
         }
+        let selected = |path: &str| {
+            let document =
+                serde_json::json!({"extra_config": {"modifier/lua-endpoint": {"sources": [path]}}});
+            Vec::from_iter(selectable_paths(
+                dir.path(),
+                &document.to_string(),
+                &BTreeMap::new(),
+            ))
+        };
+        assert_eq!(
+            selected("${DIR}/${STAGE}.lua"),
+            ["lua/dev.lua", "lua/prod.lua"]
+        );
+        assert_eq!(
+            selected("${DIR:-./lua}/dev.lua"),
+            ["./lua/dev.lua", "lua/dev.lua"]
+        );
         for (text, expected) in [
             (
                 r#"["./lua/{{ env "S" }}.lua"]"#,
