@@ -220,8 +220,7 @@ impl Inner {
     }
 
     fn open_line(&self, voter: MemberId, member: Member) -> Option<Line> {
-        let (book, there) = (self.local.book.clone(), member.clone());
-        let address = move || book.raft_address(voter, &there);
+        let address = self.local.address_source(voter, member.clone());
         let channel = self.peers.dialer().lazy(address).ok()?;
         let (envelopes, to_send) = mpsc::channel(WAITING);
         let hello = envelope(self.local.handshake(Some((voter, member.store_id))), &()).ok()?;

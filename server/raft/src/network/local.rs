@@ -253,6 +253,26 @@ impl Local {
         }
     }
 
+    /// Where to dial `member`, for a connection that outlives changes of its address. Raft keeps its connections when the
+    /// membership changes, and the address book forgets a move once the membership has it.
+    pub(crate) fn address_source(
+        self: &Arc<Self>,
+        id: MemberId,
+        member: Member,
+    ) -> impl Fn() -> String + Send + Sync + use<> {
+        let local = self.clone();
+        let applied = move |local: &Self| local.shared.read().membership.get_node(&id).cloned();
+        // `member` may be from an entry that is not applied yet, so only a later change outranks it.
+        let initial = applied(self);
+        move || {
+            let later = applied(&local)
+                .filter(|it| Some(it) != initial.as_ref() && it.store_id == member.store_id);
+            local
+                .book
+                .raft_address(id, later.as_ref().unwrap_or(&member))
+        }
+    }
+
     /// Remembers where a member is; `store` where it proved its data directory.
     pub(crate) fn note_address(&self, id: MemberId, store: Option<Uuid>, node: ManagerNode) {
         if id == self.id() {
