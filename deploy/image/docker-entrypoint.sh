@@ -7,8 +7,9 @@ case ${1:--} in
 -* | run | check | validate | audit | version | help | check-plugin | test-plugin) set -- krakend "$@" ;;
 esac
 
-if [ "$(id -u)" = 0 ] && { [ "$1" = krakend ] || [ "$1" = krakend-node ]; }; then
-	program=/usr/bin/$1
+name=${1#/usr/bin/}
+if [ "$(id -u)" = 0 ] && { [ "$name" = krakend ] || [ "$name" = krakend-node ]; }; then
+	program=/usr/bin/$name
 	shift
 	# BusyBox's way to change the user and exec. The empty pid file turns off its search for a running instance.
 	exec start-stop-daemon -S -p /dev/null -c krakend:krakend -x "$program" -- "$@"

@@ -27,7 +27,7 @@ fleets:
       settings/service.json: '{"timeout": "3s"}'
     rollout: {canary: 10%, batches: "25%,50%", verify: 10m, approval: true}
     publishArgs: [--variables]
-    settings: {variables: {ORDERS_HOST: "http://orders"}, ephemeral: false}
+    settings: {variables: {ORDERS_HOST: "http://orders", REGIONS: "eu,us"}, ephemeral: false}
     variablesSecret: shop-variables
     autoscaling: {enabled: true}
     service: {type: LoadBalancer, annotations: {example.org/note: text}}

@@ -39,7 +39,12 @@ spec:
         - name: gateway
           {{- include "krakend.container" (dict "root" $ "image" $values.image "resources" $values.resources) | nindent 10 }}
           env:
-            {{- include "krakend.settingsEnv" (dict "prefix" "KRAKEND_NODE" "defaults" $settings "overrides" $values.settings) | trim | nindent 12 }}
+            {{- include "krakend.settingsEnv" (dict "prefix" "KRAKEND_NODE" "defaults" $settings "overrides" (omit $values.settings "variables")) | trim | nindent 12 }}
+            {{- /* One each: KRAKEND_NODE_VARIABLES holds a single pair, because a value may contain commas. */}}
+            {{- range $variable, $value := $values.settings.variables }}
+            - name: {{ $variable | quote }}
+              value: {{ include "krakend.scalar" $value | quote }}
+            {{- end }}
             {{- with $values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: http, containerPort: 8080}

@@ -52,7 +52,8 @@ metadata:
   name: {{ $prefix }}-publish-{{ $fleet }}
   {{- include "krakend.metadata" $context | nindent 2 }}
   annotations:
-    helm.sh/hook: post-upgrade,post-rollback
+    # An installation may resume a group that serves other content. One from a backup keeps the backup's.
+    helm.sh/hook: {{ $.Values.managers.restore | ternary "" "post-install," }}post-upgrade,post-rollback
     # A failed Job stays for its log.
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
