@@ -81,6 +81,9 @@ pub struct VersionSummary {
     /// The version that the fleet served when this one was published, which is the one to compare it with.
     #[serde(default)]
     pub replaces: Option<u64>,
+    /// Whether a rollback published it.
+    #[serde(default)]
+    pub is_rollback: bool,
 }
 
 /// Whether a version serves, has served, or failed.

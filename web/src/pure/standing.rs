@@ -275,6 +275,7 @@ pub(crate) mod tests {
         let version = VersionSummary {
             status: None,
             replaces: None,
+            is_rollback: false,
             number,
             digest: String::new(),
             parent: None,

@@ -63,3 +63,23 @@ async fn a_version_of_a_lost_history_does_not_count_as_applied() -> Result<()> {
     ensure!(pod.serves().await? == "three");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_job_respects_its_own_rollback_and_a_colleagues_fix() -> Result<()> {
+    const JOB: &str = "--if-changed --wait";
+    let cluster = Cluster::start(1).await?;
+    let pod = cluster.pod("pod", &[])?;
+    cluster.publish_as_admin("one", JOB, 0).await?;
+    cluster.publish_as_admin("bad", JOB, 0).await?;
+    cluster.run("config rollback --wait", 0).await?;
+    cluster.publish_as_admin("bad", JOB, 0).await?;
+    ensure!(pod.serves().await? == "one");
+
+    cluster
+        .publish("aborted", "--if-changed --approval", 0)
+        .await?;
+    cluster.run("rollout abort --wait", 0).await?;
+    cluster.publish("aborted", JOB, 3).await?;
+    cluster.publish_as_admin("fix", "--wait", 0).await?;
+    cluster.publish("aborted", JOB, 5).await.map(drop)
+}

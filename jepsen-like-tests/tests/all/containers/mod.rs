@@ -163,6 +163,29 @@ async fn a_former_canary_leaves_the_aborted_version_without_a_leader() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_pod_cannot_refuse_the_version_that_its_successor_is_made_for() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    cluster.publish("one", "--if-empty", 0).await?;
+    let mut old = cluster.pod("old", &[("KRAKEND_NODE_SHUTDOWN_DELAY_S", "5")])?;
+    let new = cluster.pod("new", &[("NAME", "two")])?;
+    for pod in [&old, &new] {
+        pod.comes_to_serve("one").await?;
+    }
+    old.process.terminate()?;
+    until("it is not ready", LIMIT, || async {
+        // It may have ended already.
+        Ok(if old.is_ready().await.unwrap_or(false) {
+            Seen::No("ready".into())
+        } else {
+            Seen::Yes(())
+        })
+    })
+    .await?;
+    cluster.publish("${NAME}", "--variables --wait", 0).await?;
+    new.comes_to_serve("two").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_secret_is_an_event_and_a_new_one_needs_no_restart() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let other = "another-secret-0123456789abcdef0123456789";
@@ -238,6 +261,50 @@ async fn a_wrong_advertised_address_is_named_and_the_group_forms_once_it_is_corr
         .await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_replicates_to_a_manager_that_moved_twice() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster
+        .run("managers transfer-leadership manager-1", 0)
+        .await?;
+    let file = cluster.group.managers[2].settings();
+    let right = std::fs::read_to_string(&file)?;
+    for address in ["127.0.0.9", "127.0.0.1"] {
+        cluster.group.kill(2).await?;
+        std::fs::write(
+            &file,
+            right.replace("advertise: 127.0.0.1", &format!("advertise: {address}")),
+        )?;
+        cluster.group.restart(2)?;
+        until("the membership has the address", LIMIT, || async {
+            let managers = cluster.get("/v1/managers").await?.to_string();
+            Ok(
+                if managers.contains("127.0.0.9") == (address == "127.0.0.9") {
+                    Seen::Yes(())
+                } else {
+                    Seen::No(managers)
+                },
+            )
+        })
+        .await?;
+        // The new leader opens its connections with the wrong address.
+        if address == "127.0.0.9" {
+            cluster
+                .run("managers transfer-leadership manager-2", 0)
+                .await?;
+        }
+    }
+    let http = cluster.group.http(2);
+    until("it is ready", LIMIT, || async {
+        Ask::get("/readyz")
+            .send(http, LIMIT)
+            .await?
+            .ok()
+            .map(|_| Seen::Yes(()))
+    })
+    .await
 }
 
 impl Cluster {

@@ -99,6 +99,7 @@ mod tests {
             rollout_phase: None,
             status: None,
             replaces: None,
+            is_rollback: false,
         };
         let versions = api::VersionList {
             versions: vec![version(3), version(2), version(1)],

@@ -120,18 +120,12 @@ pub(super) fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
             .is_none_or(|it| it == api::RolloutPhase::Complete)
 }
 
-/// The later version that has taken the place of one which did not fail.
+/// The version that the fleet serves, if it is a later one.
 pub(super) async fn successor(
     client: &ApiClient,
     fleet: &str,
     version: &api::VersionSummary,
 ) -> anyhow::Result<Option<u64>> {
-    if !matches!(
-        version.status,
-        Some(api::VersionStatus::Served | api::VersionStatus::Ordered)
-    ) {
-        return Ok(None);
-    }
     let list: api::VersionList = client
         .get(&format!("/v1/fleets/{}/versions?limit=1", encode(fleet)))
         .await?;
@@ -153,7 +147,7 @@ async fn last_of_this_token(
         let found = page
             .versions
             .into_iter()
-            .find(|it| it.author == session.name);
+            .find(|it| it.author == session.name && !it.is_rollback);
         match page.next_cursor {
             Some(next) if found.is_none() => cursor = format!("&cursor={next}"),
             _ => return Ok(found),

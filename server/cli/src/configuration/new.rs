@@ -14,6 +14,7 @@ use crate::{
     Output,
     client::{ApiClient, Ask},
     nodes,
+    output::{Ended, SUPERSEDED},
     rollout::Start,
     tables::plural,
 };
@@ -92,8 +93,23 @@ impl Publish {
                 return Ok(());
             }
             if let Some(later) = super::condition::successor(client, fleet, &version).await? {
+                let text = format!(
+                    "the fleet serves v{later}, which was published after v{}",
+                    version.number
+                );
+                let has_failed = matches!(
+                    version.status,
+                    Some(api::VersionStatus::Staged | api::VersionStatus::Refused)
+                );
+                // Not the code of its own failure, after which a pipeline would roll the later version back.
+                if has_failed && after.waits() {
+                    return Err(Ended::with(
+                        SUPERSEDED,
+                        format!("{text}, a version that did not take effect"),
+                    ));
+                }
                 if output == Output::Table {
-                    tell!("the fleet serves v{later}, which was published after it");
+                    tell!("{text}");
                 }
                 return Ok(());
             }

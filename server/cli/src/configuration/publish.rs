@@ -28,6 +28,10 @@ pub struct After {
 }
 
 impl After {
+    pub fn waits(self) -> bool {
+        self.wait.patience().is_some()
+    }
+
     /// For the nodes, where that is wanted.
     pub async fn wait(
         self,

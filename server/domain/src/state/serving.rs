@@ -39,6 +39,21 @@ impl ClusterState {
         stored.or_else(of_rollout).or_else(earlier).unwrap_or(0)
     }
 
+    /// Whether `config rollback` published the version; known from [`SERVING_LEVEL`] on.
+    pub fn is_rollback(&self, fleet: &FleetName, number: u64) -> bool {
+        self.stored_history(fleet, number)
+            .is_some_and(|it| it.is_rollback)
+    }
+
+    /// The version with other content that the rollback `number` was to end.
+    fn rolled_back_by(&self, fleet: &FleetName, number: u64) -> Option<u64> {
+        let history = self
+            .stored_history(fleet, number)
+            .filter(|it| it.is_rollback)?;
+        let replaced = self.version(fleet, history.replaces)?;
+        (replaced.digest != self.version(fleet, number)?.digest).then_some(replaced.number)
+    }
+
     /// The versions that a rollback may choose by itself, newest first: other content than the serving one, never rolled back.
     pub fn rollback_candidates<'s>(
         &'s self,
@@ -48,7 +63,9 @@ impl ClusterState {
         let mut excluded: BTreeSet<Digest> = serving.map(|it| it.digest).into_iter().collect();
         self.versions(fleet).filter(move |version| {
             let status = self.version_status(fleet, version.number);
-            if status == VersionStatus::RolledBack {
+            let is_refused_rollback =
+                status == VersionStatus::Refused && self.is_rollback(fleet, version.number);
+            if status == VersionStatus::RolledBack || is_refused_rollback {
                 excluded.insert(version.digest);
             }
             status.is_accepted() && version.has_document() && !excluded.contains(&version.digest)
@@ -207,6 +224,9 @@ impl Transaction<'_> {
             return;
         }
         self.set_version_status(fleet, number, VersionStatus::Served);
+        if let Some(replaced) = self.state.rolled_back_by(fleet, number) {
+            self.set_version_status(fleet, replaced, VersionStatus::RolledBack);
+        }
         let before = self.state.serving_version(fleet);
         if before < number
             && self.state.order(node).version == number
@@ -239,6 +259,17 @@ impl Transaction<'_> {
             || !self.may_move_serving(fleet)
         {
             return;
+        }
+        // A rollback that no node accepts has ended nothing.
+        if let Some(replaced) = self.state.rolled_back_by(fleet, refused) {
+            let serves_it = |node: &NodeRecord| {
+                node.applied
+                    .as_ref()
+                    .is_some_and(|it| it.number == replaced)
+            };
+            if self.state.nodes_of(fleet).any(serves_it) {
+                self.set_version_status(fleet, replaced, VersionStatus::Served);
+            }
         }
         let Some(previous) = self.state.last_served_before(fleet, refused) else {
             return;

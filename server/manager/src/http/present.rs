@@ -186,6 +186,7 @@ pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSum
             VersionStatus::Refused => api::VersionStatus::Refused,
             VersionStatus::RolledBack => api::VersionStatus::RolledBack,
         }),
+        is_rollback: state.is_rollback(&version.fleet, version.number),
         replaces: Some(state.replaced_version(&version.fleet, version.number)).filter(|it| *it > 0),
     }
 }

@@ -182,7 +182,10 @@ fn standings<'a>(
             // After a restore or a loss of the managers' data, a node's number may be that of another history.
             let is_known = (state.version(&version.fleet, it.number))
                 .is_some_and(|known| known.digest == it.digest);
-            is_known && it.number >= version.number && it.generation >= version.generation
+            is_known
+                && !is_refused
+                && it.number >= version.number
+                && it.generation >= version.generation
         };
         let standing = match (reason, node.applied.as_ref().filter(has_it)) {
             (Some(reason), _) if nobody_tried || tried.contains(&node.id) => {

@@ -79,13 +79,17 @@ impl Desk {
             Err(error) => tracing::error!("cannot save this node's drain state: {error}"),
         }
         self.runtime
-            .set_draining(self.drain.is_draining() || self.is_stopping.load(Ordering::SeqCst));
+            .set_draining(self.drain.is_draining() || self.is_stopping());
     }
 
     /// Reports not ready and asks clients to reconnect, for the rest of this run.
     pub fn drain_for_shutdown(&self) {
         self.is_stopping.store(true, Ordering::SeqCst);
         self.runtime.set_draining(true);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
     }
 
     /// Whether the gateway's file is what was written.

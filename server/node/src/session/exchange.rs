@@ -236,6 +236,9 @@ impl Exchange<'_> {
                 Some(Asked::CheckDocument(asked)) => {
                     check::answer(question.id, asked, manager, &applier).await
                 }
+                // A pod that is being replaced may lack the version's variables, and must not become its canary. Without a
+                // response, the rollout waits until it has left.
+                Some(Asked::Prepare(_)) if desk.is_stopping() => return,
                 Some(Asked::Prepare(asked)) => {
                     check::prepare(question.id, asked, manager, &applier).await
                 }

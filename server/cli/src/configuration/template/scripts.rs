@@ -76,13 +76,13 @@ fn matching_paths(dir: &Path, pattern: &str, is_key_set: bool) -> Vec<String> {
         .map(|name| format!("{parent}{}", &name[below.len() + 1..]));
     let depth = pattern.matches('/').count();
     let fitting = spelt.filter(|path| {
-        let computed = path
+        let has_ends = path
             .strip_prefix(prefix)
-            .and_then(|it| it.strip_suffix(suffix));
-        let has_all_parts = || {
-            path.matches('/').count() == depth && pattern.split(ACTION).all(|it| path.contains(it))
-        };
-        let fits = computed.is_some_and(|it| !it.contains('/') || has_all_parts());
+            .is_some_and(|it| it.ends_with(suffix));
+        let mut directories = pattern.split(ACTION).filter(|it| it.contains('/'));
+        let fits = has_ends
+            && path.matches('/').count() == depth
+            && directories.all(|it| path.contains(it));
         let is_of_kind = || {
             if is_key_set {
                 holds_keys(dir, path)

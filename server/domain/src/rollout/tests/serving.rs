@@ -183,3 +183,26 @@ fn a_node_without_a_seat_keeps_its_version_until_the_fleet_goes_back() {
     world.steer(Action::Abort).expect("it is still watched");
     assert!(world.may_keep(4) && !world.may_keep(5));
 }
+
+#[test]
+fn a_refused_rollback_leaves_the_serving_version_until_a_node_accepts_it() {
+    let mut world = World::new(2, None);
+    for content in [2, 3] {
+        world.publish(content, How::default()).expect("published");
+        world.run_well(130);
+    }
+    world.publish(2, back_to(2)).expect("rolled back");
+    world.refuse_all();
+    assert_eq!(world.state.serving_version(&fleet()), 3);
+    let fleet = fleet();
+    let candidates = world.state.rollback_candidates(&fleet).map(|it| it.number);
+    assert_eq!(Vec::from_iter(candidates), [1]);
+
+    let node = world.active().remove(0);
+    world.answer(&node, None);
+    assert_eq!(world.state.serving_version(&fleet), 4);
+    assert_eq!(
+        world.state.version_status(&fleet, 3),
+        VersionStatus::RolledBack
+    );
+}
