@@ -270,6 +270,14 @@ fn a_value_that_turns_a_protection_off_is_refused_unless_it_is_the_default() {
 }
 
 #[test]
+fn a_default_keeps_its_type_through_to_json() {
+    let main = r#"{"on": {{ env "X" | default true | toJson }}}"#;
+    let published = publish(main, &[]).expect("published");
+    assert_eq!(published.on(&[]), Ok(json!({"on": true})));
+    assert_eq!(published.on(&[("X", "no")]), Ok(json!({"on": "no"})));
+}
+
+#[test]
 fn a_value_is_not_searched_for_references() {
     let main = r#"{"s": "{{ env "S" | upper }}", "p": "${S}:{{ env "A_PASSWORD" }}", "q": {{ env "A_PASSWORD" | upper | quote }}}"#;
     let mut published = publish(main, &[]).expect("published");

@@ -24,8 +24,8 @@ pub struct VariableUses {
 pub enum VariableUse {
     /// Every use is a whole printing action of the form `env "X"` or `"X" | env`, possibly in
     /// parentheses. It may have a literal default (`| default "lit"`, `default "lit" (env "X")`)
-    /// without `}`, `\` or `"`, and may end in `| quote` or `| toJson`. All uses have the same
-    /// default, given here as it prints.
+    /// without `}`, `\` or `"`, and may end in `| quote`, or `| toJson` if the default is a string.
+    /// All uses have the same default, given here as it prints.
     Printed { default: Option<String> },
     /// The value takes part in a condition or computation, or the defaults differ.
     Computed,
@@ -141,6 +141,11 @@ fn printed_lookup(pipeline: &PipeNode) -> Option<Lookup<'_>> {
         }
         all => (literal_name(all)?, None),
     };
+    // `toJson` keeps the type of a number or boolean default, but quotes the variable's own value.
+    let keeps_type = quoting.is_some_and(|it| is_function(&it[0], &["toJson"]));
+    if keeps_type && default.is_some_and(|it| !matches!(it, Expr::String(..))) {
+        return None;
+    }
     let default = match default {
         Some(literal) => Some(default_text(literal)?),
         None => None,

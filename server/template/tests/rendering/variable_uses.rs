@@ -26,7 +26,7 @@ fn a_variable_in_a_whole_printing_action_is_printed() {
             r#"{{ env "X" | default "a" }}{{ default "a" (env "X") | quote }}"#,
             Some("a"),
         ),
-        (r#"{{ "X" | env | default 8080 | toJson }}"#, Some("8080")),
+        (r#"{{ "X" | env | default 8080 | quote }}"#, Some("8080")),
         (r#"{{ (default 1.5 ("X" | env)) }}"#, Some("1.5")),
         (r#"{{ (env "X" | default true) | quote }}"#, Some("true")),
     ] {
