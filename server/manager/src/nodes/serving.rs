@@ -40,7 +40,7 @@ impl ServingOffer {
         }
     }
 
-    /// Nodes of release 0.1 understand nothing but heartbeats before their welcome.
+    /// Whether the node acts on messages without a seat, which those of release 0.1 do not announce.
     pub fn is_understood(&self) -> bool {
         self.is_understood
     }
