@@ -19,6 +19,8 @@ enum Rules {
     Krakend,
     /// What the embedded gateway cannot do is refused.
     Embedded,
+    /// The fleet has both gateways, and each must accept the document.
+    Both,
     /// There is no node, and nobody has said which gateway there will be: the one that takes the document.
     Either,
 }
@@ -27,12 +29,11 @@ impl Rules {
     fn of(state: &ClusterState, fleet: &FleetName) -> Self {
         let nodes = state.nodes_of(fleet);
         let nodes = nodes.filter(|node| node.state != NodeState::Removed);
-        let mut gateways = nodes.map(|node| node.gateway).peekable();
-        match (gateways.peek(), state.declared_gateway(fleet)) {
-            (Some(_), _) => match gateways.any(|it| it == GatewayKind::Embedded) {
-                true => Self::Embedded,
-                false => Self::Krakend,
-            },
+        let gateways: Vec<_> = nodes.map(|node| node.gateway).collect();
+        match (gateways.first(), state.declared_gateway(fleet)) {
+            (Some(first), _) if gateways.iter().any(|it| it != first) => Self::Both,
+            (Some(GatewayKind::Embedded), _) => Self::Embedded,
+            (Some(GatewayKind::Krakend), _) => Self::Krakend,
             (None, Some(GatewayKind::Krakend)) => Self::Krakend,
             (None, Some(GatewayKind::Embedded)) => Self::Embedded,
             (None, None) => Self::Either,
@@ -42,7 +43,7 @@ impl Rules {
     fn examine(self, body: &[u8]) -> (Report, Option<Value>) {
         match self {
             Self::Krakend => krakend_gateway::examine_before_krakend(body, Strictness::Lenient),
-            Self::Embedded => krakend_gateway::examine(body, Strictness::Strict),
+            Self::Embedded | Self::Both => krakend_gateway::examine(body, Strictness::Strict),
             Self::Either => {
                 let (strict, value) = krakend_gateway::examine(body, Strictness::Strict);
                 if value.is_some() {
@@ -65,7 +66,7 @@ fn examine_unfinished(
     is_filled_in: &dyn Fn(&str) -> bool,
 ) -> (Report, Option<Value>) {
     let strictness = match rules {
-        Rules::Embedded => Strictness::Strict,
+        Rules::Embedded | Rules::Both => Strictness::Strict,
         Rules::Krakend | Rules::Either => Strictness::Lenient,
     };
     let (mut report, value) = krakend_gateway::examine_before_krakend(body, strictness);
@@ -134,7 +135,9 @@ async fn checked(
         }
         _ => check(body),
     };
-    if digest.is_some() && is_plain && rules == Rules::Krakend {
+    // A KrakenD's acceptance must not lift an error of the embedded gateway.
+    let asks_krakend = rules == Rules::Krakend || (rules == Rules::Both && !report.has_errors());
+    if digest.is_some() && is_plain && asks_krakend {
         report = findings::with_word(api, fleet, body, report).await?;
     }
     match digest {
