@@ -389,3 +389,33 @@ async fn an_override_that_cancels_a_field_filter_stops_the_rollout() -> Result<(
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fleet_with_both_gateways_asks_its_krakend_too() -> Result<()> {
+    let Some(staged) = mixed_fleet().await? else {
+        return Ok(());
+    };
+    let mut document = staged.document("only for the embedded gateway");
+    document["version"] = 4.into();
+    let validator = &mut document["endpoints"][1]["extra_config"]["auth/validator"];
+    validator["scopes_key"] = "grants.0".into();
+    let output = staged.publish(&document, "", 1).await?;
+    ensure!(output.contains("KrakenD 2 cannot follow"), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_yaml_file_with_actions_is_published_as_a_template() -> Result<()> {
+    let staged = Staged::start(1).await?;
+    let mut repository = Repository::new(&staged, "gateway");
+    let backend = staged.backend.url();
+    let text = format!(
+        "version: 3\nendpoints:\n- endpoint: /a\n  backend:\n  - host: ['{backend}']\n    url_pattern: '/documents/{{{{ env \"NAME\" }}}}'\n"
+    );
+    repository.write("krakend.yml", &text)?;
+    repository.dir.push("krakend.yml");
+    repository
+        .config("publish --yes --wait --var NAME=yaml", &[], 0)
+        .await?;
+    comes_to_serve(&staged, ["yaml"; NODES]).await
+}

@@ -142,7 +142,7 @@ impl Reading {
             );
             let document = read(path)?;
             let text = krakend_settings::decode(&document).unwrap_or_default();
-            if path.is_file() && template::is_certainly_template(&path.to_string_lossy(), &text) {
+            if path.is_file() && template::is_single_template(&path.to_string_lossy(), &text) {
                 let (dir, main) = directory_of(path)?;
                 self.read_directory(client, fleet, &dir, &main).await?
             } else {

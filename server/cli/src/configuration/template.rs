@@ -62,8 +62,21 @@ fn reads_variables(text: &str) -> bool {
 }
 
 /// Whether the file can only be a template.
-pub fn is_certainly_template(main: &str, text: &str) -> bool {
+fn is_certainly_template(main: &str, text: &str) -> bool {
     main.ends_with(".tmpl") || (text.contains("{{") && Format::of_path(main).parse(text).is_err())
+}
+
+/// Whether a file that is published without its directory is rendered as a template. Nodes can render a valid document
+/// themselves, unless its conversion to JSON escapes the quotes in its actions.
+pub fn is_single_template(main: &str, text: &str) -> bool {
+    let is_converted = Format::of_path(main) != Format::Json;
+    let mut actions = text
+        .split("{{")
+        .skip(1)
+        .filter_map(|it| it.split_once("}}"));
+    let has_quotes = actions.any(|(action, _)| action.contains('"'));
+    let has_sign = Layout::is_enabled() || reads_variables(text);
+    is_certainly_template(main, text) || (is_converted && has_quotes && has_sign)
 }
 
 /// A valid document may hold `{{` for other reasons, such as Lua tables, so it takes another sign.
