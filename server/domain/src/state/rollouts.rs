@@ -87,6 +87,19 @@ impl ClusterState {
         // Before the first version there is nothing to compare with, and nothing to go back to.
         Ok(completed.is_none() || !is_staged)
     }
+
+    /// Publishing the content of a running rollout again must not skip that rollout's canary, windows or approval.
+    fn inherit_options(&self, asked: &Publication, how: &How) -> How {
+        let running = self.latest_rollout(&asked.fleet).filter(|it| {
+            it.change == Change::Version && it.is_under_way() && it.digest == asked.digest
+        });
+        let running = running.filter(|_| self.tracks_serving() && how.urgent.is_none());
+        let inherited = running.map(|it| it.how.policy.clone()).unwrap_or_default();
+        How {
+            policy: how.policy.clone().or(inherited),
+            ..how.clone()
+        }
+    }
 }
 
 impl Transaction<'_> {
@@ -109,6 +122,7 @@ impl Transaction<'_> {
             let (number, _) = self.add_published(asked);
             self.store_history(fleet, number, history);
             let what = (Change::Version, number, asked.digest);
+            let how = &self.state.inherit_options(asked, how);
             return Ok(Applied::RollingOut {
                 number,
                 digest: asked.digest,

@@ -229,3 +229,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_same_content_published_again_keeps_the_approval_of_its_rollout() {
+    let mut world = World::new(3, None);
+    let how = How {
+        policy: with_approval(),
+        ..How::default()
+    };
+    world.publish(2, how).expect("published");
+    world.run_well(120);
+    world.publish(2, How::default()).expect("published");
+    world.run_well(120);
+    assert_eq!(world.rollout().phase, Phase::AwaitingApproval);
+    assert_eq!(world.serving(), [3, 1, 1]);
+}
