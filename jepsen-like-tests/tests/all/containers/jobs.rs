@@ -1,8 +1,10 @@
 //! Publishing jobs that run again with every synchronisation.
 
 use anyhow::{Result, ensure};
+use jepsen_like_tests::wait::{Seen, until};
 
 use super::cluster::Cluster;
+use crate::group::LIMIT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn racing_jobs_all_succeed_and_their_token_cannot_be_revoked_by_hand() -> Result<()> {
@@ -82,4 +84,34 @@ async fn a_repeated_job_respects_its_own_rollback_and_a_colleagues_fix() -> Resu
     cluster.publish("aborted", JOB, 3).await?;
     cluster.publish_as_admin("fix", "--wait", 0).await?;
     cluster.publish("aborted", JOB, 5).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_for_a_version_that_a_rollback_replaced_does_not_succeed() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let _pod = cluster.pod("pod", &[])?;
+    cluster.publish("one", "--wait", 0).await?;
+    cluster.publish("two", "--wait", 0).await?;
+    cluster.run("config rollback --wait", 0).await?;
+    let output = cluster.run("config wait 2", 5).await?;
+    ensure!(output.contains("replaced by a rollback"), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unusable_licence_file_is_an_alarm_until_it_is_corrected() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    for (text, has_alarm) in [("garbage".into(), true), (cluster.license(5)?, false)] {
+        cluster.write_secret("license", &text)?;
+        until("the alarm follows the file", LIMIT, || async {
+            let status = cluster.get("/v1/status").await?.to_string();
+            Ok(if status.contains("setting-unusable") == has_alarm {
+                Seen::Yes(())
+            } else {
+                Seen::No(status)
+            })
+        })
+        .await?;
+    }
+    Ok(())
 }

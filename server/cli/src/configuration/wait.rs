@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use krakend_api as api;
 
+use super::condition::was_rolled_back_by_hand;
 use crate::{
     Output,
     client::ApiClient,
     commands::encode,
-    output::{Ended, LATE, REFUSED},
+    output::{Ended, LATE, REFUSED, SUPERSEDED},
     refused::Refused,
     rollout::{
         Patience,
@@ -59,6 +60,11 @@ async fn to_the_end(
 ) -> anyhow::Result<anyhow::Result<String>> {
     let Some(id) = staged_id(rollout) else {
         note(rollout, output);
+        if was_rolled_back(client, rollout).await {
+            // Not the code of a refusal, after which a pipeline would roll back once more.
+            let text = format!("v{} was replaced by a rollback", rollout.version);
+            return Ok(Err(Ended::with(SUPERSEDED, text)));
+        }
         return Ok(verdict(rollout, patience.limit.unwrap_or(AT_ONCE_WITHIN)));
     };
     let last = staged::follow(client, (&rollout.fleet, id), patience, output).await?;
@@ -71,6 +77,17 @@ async fn to_the_end(
     }
     rollout.staged = Some(last.summary);
     Ok(ended)
+}
+
+/// Nodes on a later version count as having this one, which is wrong where the later one undoes it.
+async fn was_rolled_back(client: &ApiClient, rollout: &api::Rollout) -> bool {
+    if rollout.superseded_by.is_none() {
+        return false;
+    }
+    let (fleet, cursor) = (encode(&rollout.fleet), rollout.version + 1);
+    let path = format!("/v1/fleets/{fleet}/versions?limit=1&cursor={cursor}");
+    let list = client.get::<api::VersionList>(&path).await;
+    list.is_ok_and(|it| it.versions.iter().any(was_rolled_back_by_hand))
 }
 
 /// Names the nodes that go on serving an older version because they wait for a seat.

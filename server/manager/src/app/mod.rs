@@ -159,7 +159,7 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
         trust: trust.clone(),
         verifier,
     });
-    let measure = Arc::new(Measure::new(&group, &gossip, &trust, &sessions));
+    let measure = Arc::new(Measure::new(&group, &gossip, &trust, &sessions, &provision));
     let api = Arc::new(Api {
         settings,
         group: group.clone(),

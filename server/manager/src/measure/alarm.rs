@@ -55,6 +55,9 @@ pub fn own(measure: &Measure) -> Vec<OwnAlarm> {
         let text = format!("its certificate expires at {}", rfc3339(end_ms));
         alarms.push(alarm("certificate-expiring", now_ms, text));
     }
+    if let Some(text) = measure.provision.error() {
+        alarms.push(alarm("setting-unusable", clock::now_ms(), text));
+    }
     if let Some(text) = without_seat(measure) {
         alarms.push(alarm(NO_SEAT, clock::now_ms(), text));
     }

@@ -19,7 +19,7 @@ use krakend_raft::GroupHandle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, nodes::Sessions, relay, trust::Trust};
+use crate::{clock, nodes::Sessions, provision::Provision, relay, trust::Trust};
 use board::{Board, Reading};
 use figures::{Packets, Report, Snapshot};
 use spread::has_gone;
@@ -39,6 +39,7 @@ pub struct Measure {
     gossip: Gossip,
     trust: Arc<Trust>,
     sessions: Arc<Sessions>,
+    provision: Arc<Provision>,
     board: Mutex<Board>,
     /// The newest answer, and when it came.
     told: tokio::sync::Mutex<Option<(Instant, Arc<GroupFigures>)>>,
@@ -50,12 +51,14 @@ impl Measure {
         gossip: &Gossip,
         trust: &Arc<Trust>,
         sessions: &Arc<Sessions>,
+        provision: &Arc<Provision>,
     ) -> Self {
         Self {
             group: group.clone(),
             gossip: gossip.clone(),
             trust: trust.clone(),
             sessions: sessions.clone(),
+            provision: provision.clone(),
             board: Mutex::new(Board::new(Instant::now())),
             told: tokio::sync::Mutex::default(),
         }

@@ -32,6 +32,8 @@ pub const TOKEN_AUTHOR: &str = "fleet_token_file";
 pub struct Provision {
     settings: Arc<Settings>,
     inputs: RwLock<Arc<Inputs>>,
+    /// Why the licence of the settings was refused; only a leader tries it.
+    license_error: RwLock<Option<String>>,
 }
 
 impl Provision {
@@ -45,6 +47,7 @@ impl Provision {
         Ok(Self {
             settings,
             inputs: RwLock::new(Arc::new(inputs)),
+            license_error: RwLock::default(),
         })
     }
 
@@ -53,6 +56,19 @@ impl Provision {
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+
+    /// The first input that has no effect, for an alarm.
+    pub fn error(&self) -> Option<String> {
+        let license_error = self.license_error.read();
+        let license_error = license_error.unwrap_or_else(PoisonError::into_inner);
+        let unreadable = self.inputs().errors.first().map(ToString::to_string);
+        unreadable.or_else(|| license_error.clone())
+    }
+
+    fn set_license_error(&self, error: Option<String>) {
+        let license_error = self.license_error.write();
+        *license_error.unwrap_or_else(PoisonError::into_inner) = error;
     }
 
     /// Logs each error when it first appears.
@@ -88,6 +104,7 @@ pub async fn run(
     let group = &licensing.group;
     let mut read_at = Instant::now();
     let mut tried_license: Option<(String, Instant)> = None;
+    let mut checked_admin_token = None;
     while stop
         .run_until_cancelled(tokio::time::sleep(STEP_INTERVAL))
         .await
@@ -99,9 +116,20 @@ pub async fn run(
         }
         let view = group.stale();
         if view.leader != Some(group.identity().manager_id) || view.state.is_forming() {
+            tried_license = None;
+            provision.set_license_error(None);
             continue;
         }
         let inputs = provision.inputs();
+        if let Some(digest) = inputs.admin_token
+            && view.state.tokens().next().is_some()
+            && checked_admin_token.replace(digest) != Some(digest)
+            && view.state.tokens().all(|it| it.sha256 != digest)
+        {
+            tracing::warn!(
+                "the token of `admin_token_file` has no effect, because it counts only when a group forms: use `token create` and `token revoke` to replace an admin token"
+            );
+        }
         for command in plan(&view.state, &inputs) {
             if let Err(error) = propose(group, command).await {
                 tracing::debug!("a fleet or token of the settings is not in place yet: {error}");
@@ -109,15 +137,22 @@ pub async fn run(
             }
         }
         let installed = view.state.license().map(|it| &it.token);
-        if let Some(license) = inputs.license.as_ref().filter(|it| Some(*it) != installed)
-            && tried_license.as_ref().is_none_or(|(tried, at)| {
-                tried != license || at.elapsed() >= LICENSE_RETRY_INTERVAL
-            })
+        let Some(license) = inputs.license.as_ref().filter(|it| Some(*it) != installed) else {
+            provision.set_license_error(None);
+            continue;
+        };
+        if tried_license
+            .as_ref()
+            .is_none_or(|(tried, at)| tried != license || at.elapsed() >= LICENSE_RETRY_INTERVAL)
         {
             tried_license = Some((license.clone(), Instant::now()));
-            if let Err(error) = install_license(&licensing, license).await {
-                tracing::error!("the licence of `license_file` is not installed: {error}");
+            let error = install_license(&licensing, license).await.err();
+            let error =
+                error.map(|it| format!("the licence of `license_file` is not installed: {it}"));
+            if let Some(error) = &error {
+                tracing::error!("{error}");
             }
+            provision.set_license_error(error);
         }
     }
     Ok(())
