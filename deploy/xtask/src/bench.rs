@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::debian::{HAPROXY, NGINX, WRK};
-use crate::{build, golang, krakend};
+use crate::{build, golang, krakend, run};
 
 /// What `cargo xtask bench` was asked for.
 #[derive(Clone, Debug, clap::Args)]
@@ -15,7 +15,7 @@ use crate::{build, golang, krakend};
 pub struct BenchArgs {
     /// Passed on: group [--quick] [--json] [--seconds-each N] [--kills N] [--nodes N] [--to leader|each] [--dir DIR], nodes [--nodes N]
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
-    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N], --help
+    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N], judge [--seed N] [--rollouts N] [--json], --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
@@ -26,6 +26,9 @@ pub struct BenchArgs {
 /// Something does not build, or the peer is not in the cache and there is no Go to build it.
 pub fn run(args: &BenchArgs) -> Result<()> {
     let what = args.arguments.first().map_or("", String::as_str);
+    if what == "judge" {
+        return judge(&args.arguments[1..]);
+    }
     if args.arguments.iter().any(|it| it == "--help" || it == "-h") {
         return help(&args.arguments);
     }
@@ -81,6 +84,17 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     // In this process's place: Ctrl-C then reaches the one that has something to end.
     let error = bench.exec();
     bail!("start {}: {error}", program.display())
+}
+
+/// Runs in virtual time, so the profile `release` is enough.
+fn judge(arguments: &[String]) -> Result<()> {
+    let mut cargo = run::cargo_command();
+    cargo.args(["run", "--locked", "--release", "--package"]);
+    let error = cargo
+        .args(["krakend-judge-bench", "--"])
+        .args(arguments)
+        .exec();
+    bail!("start cargo: {error}")
 }
 
 /// Needs neither optimised programs nor a peer.

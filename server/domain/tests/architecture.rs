@@ -32,7 +32,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Folder and names of the dependencies of each crate, dev-dependencies left out.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 23] = [
+    const CRATES: [&str; 24] = [
         "server/domain",
         "server/api",
         "server/log",
@@ -53,6 +53,7 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         "server/node",
         "server/manager",
         "server/bench",
+        "server/judge-bench",
         "web",
         "jepsen-like-tests",
         "deploy/xtask",
@@ -114,6 +115,7 @@ fn a_crate_depends_on_lower_floors_only() {
         ("server/raft", 2),
         ("server/node", 2),
         ("server/manager", 3),
+        ("server/judge-bench", 3),
     ]);
     for (folder, names) in dependencies() {
         let Some(floor) = own.get(folder) else {

@@ -1,0 +1,229 @@
+//! The real state machine, planner and judge, driven as a leader drives them but in virtual time.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use krakend_domain::{
+    Claims, ClusterState, Command, Digest, Evidence, FEATURE_LEVEL, FleetName, How, Judgement,
+    LicenseRecord, LiveSample, LogEntry, Millis, NodeId, NodeProfile, NodeRegistration, NodeState,
+    Publication, Role, Rollout, Sample, SampleStream, Seen, TokenRecord, next_step,
+};
+use uuid::Uuid;
+
+use crate::scenario::Scenario;
+
+const START_MS: Millis = 1_800_000_000_000;
+
+/// One fleet in a group of one manager.
+pub struct Cluster<'s> {
+    scenario: &'s Scenario,
+    pub state: ClusterState,
+    pub now: Millis,
+    fleet: FleetName,
+    index: u64,
+    evidence: Option<Evidence>,
+    judgement: Option<Judgement>,
+}
+
+impl<'s> Cluster<'s> {
+    /// With the scenario's policy, a first version and no nodes.
+    pub fn new(scenario: &'s Scenario) -> Self {
+        let mut cluster = Self {
+            scenario,
+            state: ClusterState::default(),
+            now: START_MS,
+            fleet: FleetName::default_fleet(),
+            index: 0,
+            evidence: None,
+            judgement: None,
+        };
+        bootstrap().into_iter().for_each(|it| cluster.apply(it));
+        cluster.publish(1);
+        cluster.apply(Command::SetPolicy {
+            fleet: cluster.fleet.clone(),
+            policy: Some(scenario.policy.clone()),
+            by: "admin".into(),
+        });
+        cluster
+    }
+
+    fn apply(&mut self, command: Command) {
+        self.index += 1;
+        let entry = LogEntry {
+            time_ms: self.now,
+            command,
+        };
+        let result = self.state.apply(self.index, &entry).result;
+        assert!(result.is_ok(), "seed {}: {result:?}", self.scenario.seed);
+    }
+
+    pub fn publish(&mut self, content: u8) {
+        self.apply(Command::PublishWith {
+            publication: Publication {
+                fleet: self.fleet.clone(),
+                parent: self.state.newest_version(&self.fleet).map(|it| it.digest),
+                digest: Digest([content; 32]),
+                body: Bytes::from_static(b"{}"),
+                size_bytes: 2,
+                author: "pipeline".into(),
+                message: String::new(),
+            },
+            upload: None,
+            how: Box::new(How::default()),
+            files: None,
+        });
+    }
+
+    pub fn rollout(&self) -> Option<&Arc<Rollout>> {
+        self.state.latest_rollout(&self.fleet)
+    }
+
+    pub fn register(&mut self, node_id: NodeId, zone: usize, ephemeral: bool) {
+        self.apply(Command::RegisterNodeWith {
+            registration: NodeRegistration {
+                node_id,
+                store_id: Uuid::nil(),
+                fleet: self.fleet.clone(),
+                name: format!("gw-{:05}", node_id.0.as_u128()),
+                gateway_address: String::new(),
+                gossip_address: String::new(),
+                gateway: self.scenario.gateway,
+                gateway_version: String::new(),
+                version: String::new(),
+                lease_until_ms: 2 * START_MS,
+            },
+            profile: NodeProfile {
+                ephemeral,
+                ..NodeProfile::default()
+            },
+        });
+        if self.scenario.has_zone_labels {
+            let labels = [("zone".to_owned(), format!("zone-{zone}"))].into();
+            self.apply(Command::SetLabels { node_id, labels });
+        }
+    }
+
+    pub fn stop(&mut self, node_id: NodeId) {
+        let until_ms = self.state.node(node_id).map_or(0, |it| it.lease_until_ms);
+        self.apply(Command::ReturnLease {
+            node_id,
+            until_ms,
+            hold_seat: true,
+        });
+    }
+
+    pub fn kill(&mut self, node_id: NodeId) {
+        self.apply(Command::SetNodeState {
+            node_id,
+            from: NodeState::Active,
+            from_since_ms: self.state.node(node_id).map_or(0, |it| it.state_since_ms),
+            to: NodeState::Unreachable,
+            reason: String::new(),
+        });
+    }
+
+    /// Acknowledges the node's order if it is a new one, and returns its version then.
+    pub fn follow_order(&mut self, node_id: NodeId) -> Option<u64> {
+        let node = self.state.node(node_id)?;
+        let order = self.state.order(node);
+        if (node.applied.as_ref()).is_some_and(|it| it.generation >= order.generation) {
+            return None;
+        }
+        self.apply(Command::AcknowledgeVersion {
+            node_id,
+            epoch: self.state.meta().epoch,
+            generation: order.generation,
+            number: order.version,
+            digest: self.state.version(&self.fleet, order.version)?.digest,
+            rendered: Digest::default(),
+            refusal: None,
+        });
+        Some(order.version)
+    }
+
+    /// As from a real node, a sample names no generation if the node switched during it.
+    pub fn report(&mut self, node_id: NodeId, stream: SampleStream, sample: Sample) {
+        let applied = self.state.node(node_id).and_then(|it| it.applied.as_ref());
+        let whole = applied.filter(|it| it.at_ms < sample.start_ms);
+        let served = Some(whole.map_or(0, |it| it.generation));
+        if let Some(evidence) = &mut self.evidence {
+            let live = LiveSample::of(&sample);
+            evidence.add((node_id, stream), (&live, served), self.now);
+        }
+        self.apply(Command::RecordStatistics {
+            node_id,
+            stream,
+            samples: vec![sample],
+        });
+    }
+
+    /// Takes the planner's next step, if there is one.
+    pub fn step(&mut self) -> bool {
+        let Some(rollout) = self.rollout().cloned() else {
+            return false;
+        };
+        let is_stale = |it: &mut Evidence| !rollout.is_judged() || !it.is_for(&rollout);
+        if self.evidence.take_if(is_stale).is_some() {
+            self.judgement = None;
+        }
+        if rollout.is_judged() {
+            let begin = || Evidence::begin(&rollout, START_MS);
+            let evidence = self.evidence.get_or_insert_with(begin);
+            evidence.admit(&rollout, self.now);
+            if evidence.advance(&self.state, self.now) {
+                self.judgement = Some(evidence.judge(&self.state, &rollout, &Default::default()));
+            }
+        }
+        let seen = Seen {
+            prepared: &rollout.members().map(|it| (it.id, None)).collect(),
+            judgement: self.judgement.as_ref(),
+            leading_since_ms: START_MS,
+        };
+        let Some(step) = next_step(&rollout, &self.state, &seen, self.now) else {
+            return false;
+        };
+        self.apply(Command::AdvanceRollout {
+            fleet: self.fleet.clone(),
+            id: rollout.id,
+            revision: rollout.revision,
+            step: Box::new(step),
+        });
+        true
+    }
+}
+
+fn bootstrap() -> [Command; 3] {
+    let first_token = TokenRecord {
+        id: Uuid::from_u128(1),
+        name: "admin".into(),
+        role: Role::Admin,
+        sha256: Digest::default(),
+        created_by: "bootstrap".into(),
+        expires_ms: None,
+    };
+    let claims = Claims {
+        subscriber: "Bench".into(),
+        level: "business".into(),
+        max_nodes: 10_000,
+        features: Vec::new(),
+        not_before_ms: 0,
+        expires_ms: 2 * START_MS,
+        grace_days: None,
+    };
+    [
+        Command::Bootstrap {
+            group_id: Uuid::from_u128(1),
+            first_token,
+        },
+        Command::RaiseFeatureLevel {
+            level: FEATURE_LEVEL,
+            by: "admin".into(),
+        },
+        Command::InstallLicense(LicenseRecord {
+            token: String::new(),
+            claims,
+            installed_by: "admin".into(),
+            installed_ms: START_MS,
+        }),
+    ]
+}

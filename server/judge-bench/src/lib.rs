@@ -1,0 +1,53 @@
+//! Measures how often the judge of rollouts is wrong: seeded traffic runs through the real state machine, planner and judge in
+//! virtual time.
+
+mod cluster;
+mod random;
+mod report;
+mod scenario;
+mod simulation;
+mod traffic;
+
+pub use report::Report;
+use scenario::Scenario;
+use simulation::{Outcome, simulate};
+
+/// Which rollouts to run.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Options {
+    /// The first seed. The judge is tuned on seeds below the default, and reported on the others
+    #[arg(long, default_value_t = 1_000_000)]
+    pub seed: u64,
+    /// Harmless rollouts, and as many severely bad ones
+    #[arg(long, default_value_t = 1_000)]
+    pub rollouts: usize,
+    /// Skip the scenarios with larger fleets
+    #[arg(long, default_value_t = 200)]
+    pub max_nodes: usize,
+}
+
+/// Runs harmless and bad versions side by side.
+pub fn measure(options: Options) -> Report {
+    std::thread::scope(|scope| {
+        let harmless = scope.spawn(|| run(options, false));
+        let bad = run(options, true);
+        let harmless = harmless.join();
+        let harmless = harmless.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Report::new(options.seed, &harmless, &bad)
+    })
+}
+
+/// Bad versions are drawn until enough of them are severe.
+fn run(options: Options, is_bad: bool) -> Vec<(Scenario, Outcome)> {
+    let scenarios = (options.seed..).map(|seed| Scenario::draw(seed, is_bad));
+    let (mut results, mut counted) = (Vec::new(), 0);
+    for scenario in scenarios.filter(|it| it.nodes.len() <= options.max_nodes) {
+        if counted == options.rollouts {
+            break;
+        }
+        let outcome = simulate(&scenario);
+        counted += usize::from(!is_bad || outcome.is_severe);
+        results.push((scenario, outcome));
+    }
+    results
+}

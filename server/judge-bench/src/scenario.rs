@@ -1,0 +1,290 @@
+//! Draws a fleet, its traffic, its disturbances and one new version from a seed. Nothing here knows how the judge works.
+
+use krakend_domain::{Amount, Batches, Canary, GatewayKind, Policy};
+
+use crate::random::Random;
+
+/// One rollout's circumstances.
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    pub seed: u64,
+    pub gateway: GatewayKind,
+    pub nodes: Vec<NodePlan>,
+    pub zones: Vec<Zone>,
+    pub has_zone_labels: bool,
+    pub endpoints: Vec<Endpoint>,
+    pub noise: Noise,
+    /// Requests a second of one client with an expired token on one connection; 0 for none.
+    pub sticky_client_rate: f64,
+    pub maintenance: Maintenance,
+    pub history_s: u64,
+    pub policy: Policy,
+    pub fault: Option<Fault>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct NodePlan {
+    pub zone: usize,
+    /// Requests a second; 0 on a standby.
+    pub rate: f64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Zone {
+    pub extra_latency_ms: f64,
+    pub error_factor: f64,
+}
+
+/// Shares are of the endpoint's requests.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    pub path: String,
+    pub traffic_share: f64,
+    pub error_share: f64,
+    pub not_found_share: f64,
+    pub unauthorized_share: f64,
+    /// From clients that have used up a quota. A KrakenD forgets that when it restarts.
+    pub limited_share: f64,
+    pub median_ms: f64,
+    pub latency_sigma: f64,
+    /// Pareto's shape for a heavy tail.
+    pub tail_shape: Option<f64>,
+    pub cache: Option<Cache>,
+    pub is_changed: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Cache {
+    pub miss_share: f64,
+    /// The time constant with which an empty cache fills.
+    pub fill_s: f64,
+}
+
+/// How backends vary, whatever the version. All zero for steady ones.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Noise {
+    /// Of the error rate over time, for all nodes alike.
+    pub shared_sigma: f64,
+    /// Of the error rate of one node in one sample.
+    pub local_sigma: f64,
+    /// Of 10 to 120 seconds, for all nodes.
+    pub incidents_per_hour: f64,
+    /// Of 10 to 20 seconds, for each node alone.
+    pub blips_per_hour: f64,
+}
+
+/// What operators do to the nodes meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Maintenance {
+    None,
+    /// Each node is stopped cleanly and started again, from so long after the publication.
+    Restarts {
+        after_s: u64,
+    },
+    /// Pods are replaced, until as many as the fleet has are new. Some of those on the old version are killed.
+    PodChurn {
+        interval_s: u64,
+    },
+}
+
+/// What is wrong with a bad version.
+#[derive(Clone, Copy, Debug)]
+pub struct Fault {
+    pub kind: FaultKind,
+    /// `None`: all of them.
+    pub endpoint: Option<usize>,
+    /// Of the requests that would otherwise succeed.
+    pub share: f64,
+    /// After a node's switch.
+    pub delay_s: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum FaultKind {
+    ServerErrors,
+    ClientErrors,
+    /// Responses take longer, by so many times the endpoint's p99 plus 100 ms.
+    Slow(f64),
+    LostValidator,
+    /// One of two backends fails, and the response is a partial 200.
+    PartialResponses,
+}
+
+impl FaultKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ServerErrors => "5xx",
+            Self::ClientErrors => "4xx",
+            Self::Slow(_) => "slow",
+            Self::LostValidator => "lost validator",
+            Self::PartialResponses => "partial responses",
+        }
+    }
+}
+
+impl Scenario {
+    pub fn draw(seed: u64, is_bad: bool) -> Self {
+        let random = &mut Random::new(seed, u8::from(is_bad));
+        let zones = draw_zones(random);
+        let nodes = draw_nodes(random, zones.len());
+        let mut endpoints = draw_endpoints(random);
+        let fault = is_bad.then(|| draw_fault(random, &mut endpoints));
+        // Such as the timeout, which all endpoints inherit.
+        let changes_root = random.chance(0.25) || fault.is_some_and(|it| it.endpoint.is_none());
+        for endpoint in &mut endpoints {
+            endpoint.is_changed |= changes_root;
+        }
+        for _ in 0..random.between(0, 3) {
+            let index = random.between(0, endpoints.len() - 1);
+            endpoints[index].is_changed = true;
+        }
+        Self {
+            seed,
+            gateway: if random.chance(0.4) {
+                GatewayKind::Krakend
+            } else {
+                GatewayKind::Embedded
+            },
+            has_zone_labels: random.chance(0.7),
+            noise: draw_noise(random),
+            sticky_client_rate: random.sometimes(0.3, 0.2, 3.0),
+            maintenance: match random.weighted(&[0.6, 0.2, 0.2]) {
+                0 => Maintenance::None,
+                1 => Maintenance::Restarts {
+                    after_s: random.between(0, 600) as u64,
+                },
+                _ => Maintenance::PodChurn {
+                    interval_s: random.between(30, 180) as u64,
+                },
+            },
+            history_s: if random.chance(0.15) {
+                random.between(10, 40) as u64
+            } else {
+                random.between(120, 720) as u64
+            },
+            policy: draw_policy(random, nodes.len()),
+            nodes,
+            zones,
+            endpoints,
+            fault,
+        }
+    }
+}
+
+fn draw_zones(random: &mut Random) -> Vec<Zone> {
+    let count = random.between(1, 3);
+    let zone = |_| Zone {
+        extra_latency_ms: random.sometimes(0.25, 20.0, 150.0),
+        error_factor: random.sometimes(0.15, 2.0, 10.0).max(1.0),
+    };
+    (0..count).map(zone).collect()
+}
+
+fn draw_nodes(random: &mut Random, zones: usize) -> Vec<NodePlan> {
+    const SIZES: [(usize, usize); 6] = [(1, 1), (2, 2), (3, 6), (7, 20), (21, 60), (61, 200)];
+    let (low, high) = SIZES[random.weighted(&[0.12, 0.15, 0.38, 0.22, 0.09, 0.04])];
+    let count = random.between(low, high);
+    let rate = random.log_uniform(2.0, 200.0);
+    let imbalance = random.sometimes(0.45, 0.3, 1.0);
+    let active = (count <= 3 && random.chance(0.2)).then(|| random.between(0, count - 1));
+    let node = |index| NodePlan {
+        zone: index % zones,
+        rate: match active {
+            Some(active) if active != index => 0.0,
+            _ => rate * random.factor(imbalance),
+        },
+    };
+    (0..count).map(node).collect()
+}
+
+fn draw_endpoints(random: &mut Random) -> Vec<Endpoint> {
+    let count = random.log_uniform(1.0, 30.0) as usize;
+    let skew = random.uniform(0.7, 2.0);
+    let weights: Vec<_> = (1..=count).map(|rank| (rank as f64).powf(-skew)).collect();
+    let total: f64 = weights.iter().sum();
+    let endpoint = |(index, weight): (usize, &f64)| Endpoint {
+        path: format!("/endpoint-{index}"),
+        traffic_share: weight / total,
+        error_share: random.sometimes(0.6, 0.000_2, 0.03),
+        not_found_share: random.sometimes(0.3, 0.005, 0.2),
+        unauthorized_share: random.sometimes(0.4, 0.005, 0.1),
+        limited_share: random.sometimes(0.08, 0.05, 0.4),
+        median_ms: random.log_uniform(3.0, 200.0),
+        latency_sigma: random.uniform(0.2, 0.8),
+        tail_shape: random.chance(0.25).then(|| random.uniform(1.1, 2.0)),
+        cache: random.chance(0.1).then(|| Cache {
+            miss_share: random.log_uniform(0.002, 0.2),
+            fill_s: random.log_uniform(10.0, 300.0),
+        }),
+        is_changed: false,
+    };
+    let mut endpoints: Vec<_> = weights.iter().enumerate().map(endpoint).collect();
+    if count > 1 && random.chance(0.12) {
+        let broken = random.between(1, count - 1);
+        endpoints[broken].error_share = random.uniform(0.3, 1.5).min(1.0);
+    }
+    endpoints
+}
+
+fn draw_noise(random: &mut Random) -> Noise {
+    if !random.chance(0.4) {
+        return Noise::default();
+    }
+    Noise {
+        shared_sigma: random.uniform(0.2, 0.8),
+        local_sigma: random.uniform(0.1, 0.6),
+        incidents_per_hour: random.log_uniform(0.3, 3.0),
+        blips_per_hour: random.log_uniform(0.1, 1.0),
+    }
+}
+
+fn draw_policy(random: &mut Random, nodes: usize) -> Policy {
+    if random.chance(0.15) {
+        return Policy {
+            recommended: true,
+            ..Policy::default()
+        };
+    }
+    let canary = if nodes > 20 {
+        Amount::Percent(5)
+    } else {
+        Amount::Nodes(1)
+    };
+    Policy {
+        canary: Some(Canary::Size(canary)),
+        batches: (random.chance(0.3)).then(|| Batches::UpTo(vec![Amount::Percent(50)])),
+        verify_s: Some([30, 60, 120, 300][random.between(0, 3)]),
+        ..Policy::default()
+    }
+}
+
+/// Rare endpoints are as likely to break as busy ones.
+fn draw_fault(random: &mut Random, endpoints: &mut [Endpoint]) -> Fault {
+    let kind = match random.weighted(&[0.6, 0.12, 0.13, 0.08, 0.07]) {
+        0 => FaultKind::ServerErrors,
+        1 => FaultKind::ClientErrors,
+        2 => FaultKind::Slow(random.log_uniform(1.0, 5.0)),
+        3 => FaultKind::LostValidator,
+        _ => FaultKind::PartialResponses,
+    };
+    let is_lost_validator = kind == FaultKind::LostValidator;
+    let index = random.between(0, endpoints.len() - 1);
+    endpoints[index].is_changed = true;
+    if is_lost_validator {
+        endpoints[index].unauthorized_share = random.log_uniform(0.005, 0.3);
+    }
+    let lowest_share = match kind {
+        FaultKind::ServerErrors | FaultKind::PartialResponses => 0.002,
+        _ => 0.02,
+    };
+    Fault {
+        kind,
+        endpoint: (is_lost_validator || random.chance(0.8)).then_some(index),
+        share: if is_lost_validator || random.chance(0.35) {
+            1.0
+        } else {
+            random.log_uniform(lowest_share, 1.0)
+        },
+        delay_s: random.sometimes(if is_lost_validator { 0.0 } else { 0.1 }, 5.0, 60.0) as u64,
+    }
+}
