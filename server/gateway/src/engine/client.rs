@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use http::header::{self, Entry, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
-use serde_json::Value;
 use tokio::sync::oneshot;
 
 pub use answer::{AnswerBody, Listener, is_packed};
@@ -38,7 +37,7 @@ use super::body::ClientBody;
 use super::exchange::Refusal;
 use crate::config::Transport;
 use crate::layers::Exchanges;
-use crate::layers::qos_http_cache::{HttpCache, SharedCaches};
+use crate::layers::qos_http_cache::HttpCache;
 use crate::tls::Stamps;
 
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
@@ -108,8 +107,6 @@ fn whole(error: &dyn std::error::Error) -> String {
 #[derive(Clone)]
 pub struct HttpClient {
     shared: Arc<Shared>,
-    /// Those of one configuration, as KrakenD begins anew with each.
-    caches: Arc<SharedCaches>,
     /// Of a backend that wants one.
     cache: Option<Arc<HttpCache>>,
     /// Of a backend that telemetry is told of.
@@ -149,7 +146,6 @@ impl HttpClient {
         };
         HttpClient {
             shared,
-            caches: Arc::default(),
             cache: None,
             exchanges: None,
             sends_again: false,
@@ -157,9 +153,9 @@ impl HttpClient {
     }
 
     /// The same for a backend with `qos/http-cache`.
-    pub fn with_cache(&self, options: &Value) -> Self {
+    pub fn with_cache(&self, cache: Option<Arc<HttpCache>>) -> Self {
         HttpClient {
-            cache: Some(self.caches.cache(options)),
+            cache,
             ..self.clone()
         }
     }

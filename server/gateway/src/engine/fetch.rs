@@ -19,7 +19,6 @@ use crate::json::Json;
 use crate::layers::backend_http::OnError;
 use crate::layers::backend_http_client;
 use crate::layers::modifier_martian::{Modifier, NewBody};
-use crate::layers::qos_http_cache;
 
 /// Largest answer of a backend that is decoded.
 const MAX_DECODED_BYTES: usize = 64 * 1024 * 1024;
@@ -44,10 +43,7 @@ pub struct Fetch {
 impl Fetch {
     pub fn layer(backend: &Backend, client: &HttpClient) -> NextProxy {
         let pattern = UrlPattern::compile(&backend.url_pattern);
-        let mut client = match backend.extra.get(qos_http_cache::NAMESPACE) {
-            Some(options) => client.with_cache(options),
-            None => client.clone(),
-        };
+        let mut client = client.clone();
         client.sends_again = backend_http_client::sends_again(backend);
         Arc::new(Fetch {
             client,

@@ -20,7 +20,9 @@ use super::route::{Lookup, RouteTable};
 use super::{ApplyError, Shared, counted, escape, headers, pipeline, render};
 use crate::config::ServiceConfig;
 use crate::json::Json;
-use crate::layers::{self, Log, Meters, Place, Unlogged};
+use crate::layers::{
+    self, Log, Meters, Place, RetainedStates, Unlogged, qos_http_cache::SharedCaches,
+};
 use crate::statistics::{EndpointSeries, Statistics};
 
 /// A configuration, ready to serve.
@@ -31,6 +33,7 @@ pub struct Gateway {
     pub meters: Meters,
     /// For its backends.
     client: HttpClient,
+    states: RetainedStates,
     statistics: Arc<Statistics>,
     /// The router, with what stands in front of it.
     entry: NextResponder,
@@ -90,7 +93,13 @@ impl Gateway {
             }
         };
         let client = HttpClient::new(&config.transport, previous.map(|it| &it.client));
+        let is_restart = |it: &&Gateway| Arc::ptr_eq(&it.config, &config);
+        let states =
+            RetainedStates::after(previous.filter(|it| !is_restart(it)).map(|it| &it.states));
+        let caches = SharedCaches::of(&config, &states);
         let place = Place {
+            states: &states,
+            caches: &caches,
             service: &config,
             endpoint: None,
             backend: None,
@@ -143,6 +152,7 @@ impl Gateway {
             .map_err(ApplyError::Service)?;
         Ok(Gateway {
             client,
+            states: states.finish(),
             statistics: statistics.clone(),
             config,
             table,

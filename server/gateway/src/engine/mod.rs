@@ -125,6 +125,8 @@ impl Engine {
     }
 
     /// Serves new requests by this configuration; requests in flight end on the one they began with. On an error nothing changes.
+    ///
+    /// Limits, breakers and caches with unchanged settings keep their state, unless this is the very `Arc` that serves: that is a restart.
     pub fn apply(&self, config: Arc<ServiceConfig>) -> Result<(), ApplyError> {
         self.apply_with(config, || ())
     }

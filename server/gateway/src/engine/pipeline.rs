@@ -11,6 +11,7 @@ use crate::config::{self, Endpoint};
 use crate::layers::failing::Failing;
 use crate::layers::{
     self, Place, Underway, proxy, proxy_concurrent, proxy_flatmap, proxy_sequential, proxy_shadow,
+    qos_http_cache,
 };
 
 /// An endpoint with all its layers; fails with the reason when it cannot be served.
@@ -92,7 +93,8 @@ fn backend(
     };
     let meters = place.meters;
     let exchanges = meters.exchanges(endpoint, backend);
-    let fetch = Fetch::layer(backend, &place.client.with_exchanges(exchanges.as_ref()));
+    let client = place.client.with_exchanges(exchanges.as_ref());
+    let fetch = Fetch::layer(backend, &client.with_cache(qos_http_cache::cache(place)));
     let fetch = match exchanges {
         Some(_) => Underway::around(fetch),
         None => fetch,

@@ -30,6 +30,7 @@ mod qos_ratelimit_bucket;
 mod qos_ratelimit_proxy;
 mod qos_ratelimit_router;
 mod qos_ratelimit_service;
+mod retained;
 mod security_bot_detector;
 mod security_cors;
 mod security_http;
@@ -52,6 +53,7 @@ pub use auth_revoker::{Revocations, RevokeError};
 pub(crate) use notes::{Note, Weight};
 pub use notes::{Notes, OptionNames, ReadFile};
 use options::Options;
+pub use retained::RetainedStates;
 pub use telemetry_access_log::{Failures, Unlogged};
 pub use telemetry_logging::{LOG_TARGET, Log, NamedLog};
 pub use telemetry_measure::{Meters, route};
@@ -80,9 +82,17 @@ pub struct Place<'p> {
     /// KrakenD's own log.
     pub log: &'p Arc<Log>,
     pub meters: &'p Meters,
+    pub states: &'p RetainedStates,
+    pub caches: &'p qos_http_cache::SharedCaches,
 }
 
 impl Place<'_> {
+    /// The method and path of the endpoint, if the layer belongs to one.
+    fn route(&self) -> Option<(&str, &str)> {
+        self.endpoint
+            .map(|it| (it.method.as_str(), it.endpoint.as_str()))
+    }
+
     /// KrakenD's log for a layer that is being built here, by the name that KrakenD gives it.
     pub fn log_of(&self, layer: &str) -> NamedLog {
         let prefix = match (self.endpoint, self.backend) {

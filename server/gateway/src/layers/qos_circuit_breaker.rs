@@ -56,7 +56,7 @@ struct Breaker {
 
 struct Layer {
     options: Options,
-    breaker: Mutex<Breaker>,
+    breaker: Arc<Mutex<Breaker>>,
     log: Arc<Log>,
     next: NextProxy,
 }
@@ -72,7 +72,9 @@ pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextP
     let Some(options) = options else {
         return Ok(next);
     };
-    let breaker = Mutex::new(Breaker::new(Instant::now()));
+    // Any change of the endpoint may be the fix, which must not find the breaker open.
+    let settings = (place.endpoint, &place.service.transport);
+    let breaker = (place.states).take(settings, || Mutex::new(Breaker::new(Instant::now())));
     Ok(Arc::new(Layer {
         options,
         breaker,

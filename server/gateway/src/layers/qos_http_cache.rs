@@ -12,7 +12,8 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use serde_json::Value;
 
-use super::Notes;
+use super::{Notes, Place, RetainedStates};
+use crate::config::{Backend, ServiceConfig};
 
 pub const NAMESPACE: &str = "qos/http-cache";
 
@@ -44,20 +45,40 @@ pub struct SharedCaches {
 }
 
 impl SharedCaches {
-    /// The cache for a backend with these options.
-    pub fn cache(&self, options: &Value) -> Arc<HttpCache> {
-        let number = |name: &str| options.get(name).and_then(Value::as_u64).unwrap_or(0);
-        let size = Some((number("max_size"), number("max_items")));
-        // As with KrakenD, one of them alone is no bound.
-        let size = size.filter(|(bytes, items)| *bytes > 0 && *items > 0);
-        let new = || Arc::new(HttpCache::new(size));
-        let is_shared = options.get("shared").and_then(Value::as_bool) == Some(true);
-        match size.is_some() {
-            _ if !is_shared => new(),
-            true => self.sized.get_or_init(new).clone(),
-            false => self.plain.get_or_init(new).clone(),
-        }
+    /// They last for as long as all endpoints that use them stay the same.
+    pub fn of(config: &ServiceConfig, states: &RetainedStates) -> Arc<Self> {
+        let shares = |it: &Backend| it.extra.get(NAMESPACE).is_some_and(is_shared);
+        let users = config.endpoints.iter();
+        let users: Vec<_> = users.filter(|it| it.backends.iter().any(shares)).collect();
+        states.take((users, &config.transport), Self::default)
     }
+}
+
+fn is_shared(options: &Value) -> bool {
+    options.get("shared").and_then(Value::as_bool) == Some(true)
+}
+
+/// The cache of the backend that is being built, if it has one. Its own lasts for as long as the endpoint stays the same.
+pub fn cache(place: &Place<'_>) -> Option<Arc<HttpCache>> {
+    let options = place.backend?.extra.get(NAMESPACE)?;
+    let number = |name: &str| options.get(name).and_then(Value::as_u64).unwrap_or(0);
+    let size = Some((number("max_size"), number("max_items")));
+    // As with KrakenD, one of them alone is no bound.
+    let size = size.filter(|(bytes, items)| *bytes > 0 && *items > 0);
+    if !is_shared(options) {
+        let settings = (place.endpoint, &place.service.transport);
+        return Some(place.states.take(settings, || HttpCache::new(size)));
+    }
+    let shared = if size.is_some() {
+        &place.caches.sized
+    } else {
+        &place.caches.plain
+    };
+    Some(
+        shared
+            .get_or_init(|| Arc::new(HttpCache::new(size)))
+            .clone(),
+    )
 }
 
 /// Answers by what was asked.
@@ -317,7 +338,7 @@ mod tests {
 
     #[test]
     fn what_depends_on_a_header_is_for_equal_ones() {
-        let cache = SharedCaches::default().cache(&Value::Null);
+        let cache = HttpCache::new(None);
         let english = headers(&[(header::ACCEPT_LANGUAGE, "en")]);
         let answer = headers(&[(header::VARY, "Accept, accept-language")]);
         let kept = Kept::new(&english, StatusCode::OK, &answer).expect("kept");
@@ -330,17 +351,12 @@ mod tests {
 
     #[test]
     fn a_cache_holds_as_many_as_it_should() {
-        let options = serde_json::json!({"max_size": 10_000, "max_items": 5, "shared": true});
-        let shared = SharedCaches::default();
-        let cache = shared.cache(&options);
+        let cache = HttpCache::new(Some((10_000, 5)));
         for key in 0..50 {
             let kept = Kept::new(&HeaderMap::new(), StatusCode::OK, &HeaderMap::new());
             cache.keep(key.to_string(), Arc::new(kept.expect("kept")));
         }
         assert_eq!(cache.kept.len(), 5);
         assert!(cache.get("49", &HeaderMap::new()).is_some());
-        assert!(Arc::ptr_eq(&cache, &shared.cache(&options)));
-        let own = serde_json::json!({"max_size": 10_000, "max_items": 5});
-        assert!(!Arc::ptr_eq(&cache, &shared.cache(&own)));
     }
 }

@@ -14,7 +14,7 @@ use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
 
 struct Limit {
     rate: Rate,
-    bucket: Mutex<Bucket>,
+    bucket: Arc<Mutex<Bucket>>,
     next: NextProxy,
 }
 
@@ -22,12 +22,16 @@ pub fn check(options: &Value, notes: &mut Notes) {
     read(options, notes);
 }
 
-pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
+pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
     let mut notes = Notes::default();
     let rate = read(options, &mut notes);
     notes.refused()?;
     let Some(rate) = rate else { return Ok(next) };
-    let bucket = Mutex::new(rate.bucket(Instant::now()));
+    let backend = place
+        .backend
+        .map(|it| (&it.hosts, &it.method, &it.url_pattern));
+    let full = || Mutex::new(rate.bucket(Instant::now()));
+    let bucket = place.states.take((place.route(), backend, options), full);
     Ok(Arc::new(Limit { rate, bucket, next }))
 }
 

@@ -70,9 +70,13 @@ enum Key {
 }
 
 struct Limit {
+    buckets: Arc<Buckets>,
+    next: NextResponder,
+}
+
+struct Buckets {
     all: Option<(Rate, Mutex<Bucket>)>,
     each: Option<Clients>,
-    next: NextResponder,
 }
 
 struct Clients {
@@ -93,11 +97,15 @@ pub fn check(options: &Value, notes: &mut Notes) {
     read(options, notes);
 }
 
-pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    place: &Place<'_>,
+) -> Result<NextResponder, String> {
     let mut notes = Notes::default();
     let limits = read(options, &mut notes);
     notes.refused()?;
-    Ok(limits.around(next))
+    Ok(limits.around(next, place))
 }
 
 fn read(options: &Value, notes: &mut Notes) -> Limits {
@@ -138,8 +146,17 @@ impl Limits {
         matches!(self.each, Some((_, Key::Param(_), _)))
     }
 
-    /// A layer with full buckets, or `next` itself where nothing is limited.
-    pub(super) fn around(self, next: NextResponder) -> NextResponder {
+    /// The layer, or `next` itself where nothing is limited. Its buckets last for as long as route and limits stay the same.
+    pub(super) fn around(self, next: NextResponder, place: &Place<'_>) -> NextResponder {
+        if self == Self::default() {
+            return next;
+        }
+        let settings = format!("{:?} {self:?}", place.route());
+        let buckets = place.states.take(settings, || self.full_buckets());
+        Arc::new(Limit { buckets, next })
+    }
+
+    fn full_buckets(self) -> Buckets {
         let now = Instant::now();
         let each = self.each.map(|(rate, key, forget_after)| Clients {
             key,
@@ -149,10 +166,7 @@ impl Limits {
             hasher: RandomState::new(),
         });
         let all = self.all.map(|rate| (rate, Mutex::new(rate.bucket(now))));
-        match (&all, &each) {
-            (None, None) => next,
-            _ => Arc::new(Limit { all, each, next }),
-        }
+        Buckets { all, each }
     }
 }
 
@@ -192,7 +206,7 @@ fn read_key(options: &mut Options<'_>) -> Option<Key> {
     Some(Key::Param(String::new()))
 }
 
-impl Limit {
+impl Buckets {
     /// The status for who may not pass.
     fn refuses(&self, visit: &Visit, now: Instant) -> Option<StatusCode> {
         if let Some(clients) = &self.each
@@ -208,7 +222,7 @@ impl Limit {
 
 impl Responder for Limit {
     fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
-        let Some(status) = self.refuses(&visit, Instant::now()) else {
+        let Some(status) = self.buckets.refuses(&visit, Instant::now()) else {
             return self.next.respond(visit);
         };
         // KrakenD marks only what its endpoints answer.

@@ -16,11 +16,15 @@ pub fn check(options: &Value, notes: &mut Notes) {
     }
 }
 
-pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    place: &Place<'_>,
+) -> Result<NextResponder, String> {
     let mut notes = Notes::default();
     let limits = Limits::read(options, &mut notes, ClientCapacity::Documented);
     notes.refused()?;
-    Ok(limits.around(next))
+    Ok(limits.around(next, place))
 }
 
 #[cfg(test)]

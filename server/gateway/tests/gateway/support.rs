@@ -153,6 +153,9 @@ async fn answer(
         .status(status)
         .header("content-type", "application/x-test")
         .header("x-backend", "yes");
+    if path == "/cacheable" {
+        response = response.header("cache-control", "max-age=3600");
+    }
     if path == "/moved" {
         response = response.header("location", "/user");
     }

@@ -77,3 +77,65 @@ async fn a_configuration_that_cannot_run_changes_nothing() {
     );
     assert_eq!(gateway.get("/x").await.status, 200);
 }
+
+/// `/x` with this `extra_config` on the endpoint and on its backend, and another endpoint named `other`.
+fn with_state(of_endpoint: &str, of_backend: &str, pattern: &str, other: &str) -> String {
+    format!(
+        r#"{{"endpoint": "/x", "extra_config": {{{of_endpoint}}}, "backend": [{{"url_pattern": "{pattern}", "extra_config": {{{of_backend}}}}}]}},
+           {{"endpoint": "/{other}", "backend": [{{"url_pattern": "/user"}}]}}"#
+    )
+}
+
+#[tokio::test]
+async fn a_quota_outlives_a_version_but_neither_a_new_limit_nor_a_restart() {
+    let backend = Backend::start().await;
+    let quota = |rate: u32, pattern: &str| {
+        let limit = format!(
+            r#""qos/ratelimit/router": {{"client_max_rate": {rate}, "client_capacity": 1, "every": "1h", "strategy": "ip"}}"#
+        );
+        with_state(&limit, "", pattern, "a")
+    };
+    let gateway = Gateway::start(&backend, &quota(1, "/user"));
+    assert_eq!(gateway.get("/x").await.status, 200);
+    gateway.apply(&backend, &quota(1, "/user?v=2"));
+    assert_eq!(gateway.get("/x").await.status, 429);
+    gateway.apply(&backend, &quota(2, "/user"));
+    assert_eq!(gateway.get("/x").await.status, 200);
+    gateway
+        .engine
+        .apply(gateway.engine.config().unwrap())
+        .unwrap();
+    assert_eq!(gateway.get("/x").await.status, 200);
+}
+
+#[tokio::test]
+async fn breakers_backend_limits_and_caches_outlive_a_change_of_another_endpoint() {
+    for (options, pattern) in [
+        (
+            r#""qos/circuit-breaker": {"max_errors": 0, "timeout": 600}"#,
+            "/failing",
+        ),
+        (
+            r#""qos/ratelimit/proxy": {"max_rate": 1, "every": "1h"}"#,
+            "/user",
+        ),
+        (r#""qos/http-cache": {}"#, "/cacheable"),
+        (r#""qos/http-cache": {"shared": true}"#, "/cacheable"),
+    ] {
+        let backend = Backend::start().await;
+        backend.says("/failing", 500, "application/json", "{}");
+        let gateway = Gateway::start(&backend, &with_state("", options, pattern, "a"));
+        gateway.get("/x").await;
+        gateway.apply(&backend, &with_state("", options, pattern, "b"));
+        gateway.get("/x").await;
+        assert_eq!(backend.asked(), 1, "{options}");
+        let changed = with_state("", options, pattern, "b").replacen(
+            r#""url_pattern""#,
+            r#""method": "HEAD", "url_pattern""#,
+            1,
+        );
+        gateway.apply(&backend, &changed);
+        gateway.get("/x").await;
+        assert_eq!(backend.asked(), 2, "{options}");
+    }
+}

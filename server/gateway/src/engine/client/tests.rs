@@ -38,7 +38,6 @@ async fn call(variables: &[(&str, String)], to: &'static str) -> Result<(), Call
     let shared = Shared::new(&transport, files(&transport), Arc::new(proxies));
     let client = HttpClient {
         shared: Arc::new(shared),
-        caches: Arc::default(),
         cache: None,
         exchanges: None,
         sends_again: false,

@@ -1,0 +1,57 @@
+//! The state of rate limits, circuit breakers and caches, which outlives a configuration as far as their settings stay the same.
+//! Otherwise every publication would refill all quotas, close all breakers, and send the cached traffic to the backends.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, PoisonError};
+
+type States = HashMap<String, Arc<dyn Any + Send + Sync>>;
+
+/// The states of one configuration's layers, by a description of the settings that they depend on.
+#[derive(Default)]
+pub struct RetainedStates {
+    current: Mutex<States>,
+    /// Empty once the configuration is built, so that unused states are freed.
+    previous: States,
+}
+
+impl RetainedStates {
+    pub fn after(previous: Option<&Self>) -> Self {
+        let states = previous.map(|it| {
+            it.current
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone()
+        });
+        Self {
+            current: Mutex::default(),
+            previous: states.unwrap_or_default(),
+        }
+    }
+
+    /// The previous configuration's state for these settings, or a new one. Layers with equal settings get one each, in order.
+    pub fn take<T: Any + Send + Sync>(
+        &self,
+        settings: impl Debug,
+        new: impl FnOnce() -> T,
+    ) -> Arc<T> {
+        let mut key = format!("{}{settings:?}", std::any::type_name::<T>());
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        while current.contains_key(&key) {
+            key.push('+');
+        }
+        let previous = self.previous.get(&key).cloned();
+        let state = previous.and_then(|it| it.downcast().ok());
+        let state: Arc<T> = state.unwrap_or_else(|| Arc::new(new()));
+        current.insert(key, state.clone());
+        state
+    }
+
+    pub fn finish(self) -> Self {
+        Self {
+            current: self.current,
+            previous: States::new(),
+        }
+    }
+}
