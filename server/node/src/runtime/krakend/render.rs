@@ -66,7 +66,10 @@ impl Document {
 
         for router in under(extra, &ROUTER) {
             router.insert("forwarded_by_client_ip".into(), json!(true));
-            router.insert("remote_ip_headers".into(), json!(["X-Forwarded-For"]));
+            router.insert(
+                "remote_ip_headers".into(),
+                json!([super::door::headers::CLIENT_ADDRESS]),
+            );
             router.insert("trusted_proxies".into(), json!(["127.0.0.1"]));
         }
 

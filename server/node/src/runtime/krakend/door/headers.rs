@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::secure::FORWARDED_PROTO;
 
+pub(crate) const CLIENT_ADDRESS: &str = "x-krakend-node-client";
 const HOP_BY_HOP: [HeaderName; 5] = [CONNECTION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
 const OLD_HOP_BY_HOP: [&str; 3] = ["keep-alive", "proxy-connection", "proxy-authenticate"];
 
@@ -28,14 +29,15 @@ pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Prepares a client's headers for KrakenD, which trusts the front door's
-/// `X-Forwarded-For` and nobody else's. `is_secure`: it must hear that the request came over TLS.
+/// Prepares a client's headers for KrakenD, which takes the client's address from [`CLIENT_ADDRESS`] alone. `X-Forwarded-For` stays
+/// as it came, because rate limits and scripts read it. `is_secure`: it must hear that the request came over TLS.
 pub(super) fn prepare_request(headers: &mut HeaderMap, client: std::net::IpAddr, is_secure: bool) {
     strip_hop_by_hop(headers);
     // The front door has answered `100 Continue` itself.
     headers.remove(EXPECT);
     if let Ok(value) = HeaderValue::from_str(&client.to_string()) {
-        headers.insert("x-forwarded-for", value);
+        headers.insert(CLIENT_ADDRESS, value.clone());
+        headers.entry("x-forwarded-for").or_insert(value);
     }
     if is_secure {
         headers.insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
@@ -56,5 +58,16 @@ mod tests {
         assert!(headers.get("x-private").is_none() && headers.get("connection").is_none());
         assert_eq!(headers["x-public"], "2");
         assert_eq!(headers["x-forwarded-for"], "192.0.2.1");
+    }
+
+    #[test]
+    fn a_chain_of_proxies_stays_and_a_client_cannot_name_its_own_address() {
+        let mut headers = HeaderMap::new();
+        for name in ["x-forwarded-for", CLIENT_ADDRESS] {
+            headers.insert(name, HeaderValue::from_static("198.51.100.7, 192.0.2.1"));
+        }
+        prepare_request(&mut headers, [192, 0, 2, 1].into(), false);
+        assert_eq!(headers["x-forwarded-for"], "198.51.100.7, 192.0.2.1");
+        assert_eq!(headers[CLIENT_ADDRESS], "192.0.2.1");
     }
 }

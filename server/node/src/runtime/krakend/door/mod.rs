@@ -6,7 +6,7 @@
 
 mod exchange;
 mod forward;
-mod headers;
+pub(super) mod headers;
 pub(super) mod secure;
 
 use std::net::SocketAddr;
