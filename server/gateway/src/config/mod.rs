@@ -138,7 +138,7 @@ fn read_source(walk: &mut Walk, source: &Source<'_>) -> Option<ServiceConfig> {
     }
     duplicates::check(walk, value, &source.duplicates);
     let value = convert::converted(walk, value);
-    unfilled::check_env_actions(walk, &value, &mut String::new());
+    unfilled::check_leftovers(walk, &value, &mut String::new());
     service::read(walk, &value)
 }
 

@@ -57,12 +57,12 @@ pub fn variable_at(text: &str) -> Option<Unfilled<'_>> {
     Some(Unfilled::Variable(&text[..end]))
 }
 
-/// Warns of every string at or below `pointer` that still holds a template action reading the environment.
-pub fn check_env_actions(walk: &mut Walk, value: &Value, pointer: &mut String) {
+/// Warns of every string at or below `pointer` that still holds a template action or a `${NAME}`.
+pub fn check_leftovers(walk: &mut Walk, value: &Value, pointer: &mut String) {
     let mut descend = |walk: &mut Walk, token: &str, child: &Value| {
         let length = pointer.len();
         push_token(pointer, token);
-        check_env_actions(walk, child, pointer);
+        check_leftovers(walk, child, pointer);
         pointer.truncate(length);
     };
     match value {
@@ -76,22 +76,38 @@ pub fn check_env_actions(walk: &mut Walk, value: &Value, pointer: &mut String) {
                 descend(walk, &index.to_string(), child);
             }
         }
-        Value::String(text) if has_env_action(text) => {
-            let message = "this value holds a {{ env … }} action, which is served literally unless the gateway has FC_ENABLE=1; set that for `run`, or publish the file's directory (`config publish DIR`)";
+        Value::String(text) if has_action(text) => {
+            let message = "this value holds a template action ({{ … }}), which is served literally unless the gateway has FC_ENABLE=1; set that for `run`, or publish the file's directory with it (`FC_ENABLE=1 config publish DIR`)";
             walk.warn_at_value("unrendered-template", pointer.clone(), message);
+        }
+        // A host with a variable has a finding of its own.
+        Value::String(text) if has_braced_variable(text) && !pointer.contains("/host/") => {
+            let message = "this value holds a ${NAME}, which is served literally; to have the nodes fill it in, publish with --variables";
+            walk.warn_at_value("unfilled-variable", pointer.clone(), message);
         }
         _ => {}
     }
 }
 
-fn has_env_action(text: &str) -> bool {
+/// `{{` also opens nested Lua tables, and KrakenD's own URL parameters are written as `{{.Name}}`.
+fn has_action(text: &str) -> bool {
+    const FUNCTIONS: [&str; 5] = ["env", "expandenv", "include", "marshal", "template"];
     let ends_word = |c: char| !c.is_alphanumeric() && !"._$\"`".contains(c);
     let actions = text
         .split("{{")
         .skip(1)
         .filter_map(|rest| rest.split_once("}}"));
     let mut words = actions.flat_map(|(action, _)| action.split(ends_word));
-    words.any(|word| matches!(word, "env" | "expandenv"))
+    let is_setting = |word: &str| {
+        let path = word.trim_start_matches('$').strip_prefix('.');
+        path.is_some_and(|it| it.starts_with(char::is_lowercase) && it.contains('.'))
+    };
+    words.any(|word| FUNCTIONS.contains(&word) || is_setting(word))
+}
+
+fn has_braced_variable(text: &str) -> bool {
+    let mut starts = text.match_indices("${");
+    starts.any(|(at, _)| variable_at(&text[at..]).is_some())
 }
 
 #[cfg(test)]

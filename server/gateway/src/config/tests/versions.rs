@@ -97,6 +97,9 @@ fn a_value_that_reads_the_environment_is_reported_without_being_quoted() {
         ("Bearer {{- env \"KEY\" -}}", true),
         ("{{ default \"a\" (env \"KEY\") }}", true),
         ("{{ .env }} env", false),
+        ("{{ .settings.hidden }}", true),
+        ("{{ include `query.graphql` }}", true),
+        ("/users/{{.JWT.sub}}", false),
         ("{{ print \"env\" }}", false),
     ] {
         let text = document(
@@ -114,5 +117,18 @@ fn a_value_that_reads_the_environment_is_reported_without_being_quoted() {
             assert_eq!(codes, Vec::from_iter(expected), "{value}");
             assert!(!report.to_string().contains("KEY"));
         }
+    }
+}
+
+#[test]
+fn a_variable_that_would_be_served_literally_is_a_warning() {
+    for (value, is_reported) in [("in ${STAGE:-dev}", true), ("costs $5 or ${", false)] {
+        let text = document(&format!(", \"name\": {value:?}"), "", "");
+        let report = check(text.as_bytes(), Strictness::Strict);
+        let codes: Vec<_> = report.warnings().map(|it| it.code).collect();
+        assert_eq!(
+            codes,
+            Vec::from_iter(is_reported.then_some("unfilled-variable"))
+        );
     }
 }
