@@ -49,7 +49,10 @@ impl Probe<'_> {
             words.insert(name.as_str());
             collect_words(value, &mut words);
         }
-        let guesses = compared.literals.iter().map(String::as_str).chain(words);
+        let literals = compared.literals.iter().map(String::as_str);
+        let parts = literals.clone().flat_map(parts_of);
+        words.extend(parts);
+        let guesses = literals.chain(words);
         let guesses = guesses.take(MAX_GUESSED_BYTES / (self.text.len() * probed.len()).max(1));
         let guesses: Vec<&str> = guesses.collect();
         // Unless the template gives the same text twice, a changed text says nothing about a variable.
@@ -124,11 +127,21 @@ fn combinations<'a>(choices: &[(&'a str, Vec<&'a str>)]) -> impl Iterator<Item =
     })
 }
 
+/// The items of a list in one string, such as `staging,prod-eu`, and their words. A template may split it, or build it with `printf`.
+fn parts_of(text: &str) -> impl Iterator<Item = &str> {
+    let items = text.split(|it: char| !it.is_alphanumeric() && !"-_.".contains(it));
+    let words = text.split(|it: char| !it.is_alphanumeric());
+    items
+        .chain(words)
+        .filter(move |it| (1..=MAX_WORD_BYTES).contains(&it.len()) && *it != text)
+}
+
 /// Adds the keys and short strings of a setting. A variable may select one, as in `index .stages (env "STAGE")`.
 fn collect_words<'v>(value: &'v Value, words: &mut BTreeSet<&'v str>) {
     match value {
-        Value::String(text) if text.len() <= MAX_WORD_BYTES && !text.contains('/') => {
-            words.insert(text);
+        Value::String(text) if !text.contains('/') => {
+            words.extend(Some(text.as_str()).filter(|it| it.len() <= MAX_WORD_BYTES));
+            words.extend(parts_of(text));
         }
         Value::Array(items) => items.iter().for_each(|item| collect_words(item, words)),
         Value::Object(members) => {

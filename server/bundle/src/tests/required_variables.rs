@@ -116,6 +116,13 @@ fn a_variable_is_required_whichever_value_switches_a_protection_on() {
         ("", r#"eq (env "X") "prod""#, &["X"][..]),
         ("", r#"env "X" | lower | hasPrefix "prod""#, &["X"]),
         ("", r#"has (env "X") (list "test" "prod")"#, &["X"]),
+        (
+            "",
+            r#"has (env "X") (splitList "," "test-1,prod-1")"#,
+            &["X"],
+        ),
+        ("", r#"has (env "X") (splitList " " "test prod")"#, &["X"]),
+        ("", r#"eq (printf "%s-eu" (env "X")) "prod-eu""#, &["X"]),
         ("", r#"eq (atoi (env "X")) 2"#, &["X"]),
         ("", r#"index .hosts (env "X")"#, &["X"]),
         (
