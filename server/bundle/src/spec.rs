@@ -65,6 +65,39 @@ impl Spec {
         }
     }
 
+    /// For publishing: a misspelt key would make the spec check nothing. Nodes use [`Self::read`], so that stored versions stay usable.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn read_strictly(text: &[u8]) -> Result<Self, String> {
+        let spec: Value = serde_json::from_slice(text).unwrap_or_default();
+        let levels: [(&str, &Value, &[&str]); 3] = [
+            (
+                "the spec",
+                &spec,
+                &["in", "out", "next", "name", "description"],
+            ),
+            ("`in`", &spec["in"], &["method", "url", "header", "body"]),
+            (
+                "`out`",
+                &spec["out"],
+                &["status_code", "header", "body", "schema"],
+            ),
+        ];
+        for (level, value, known) in levels {
+            let mut keys = value.as_object().into_iter().flat_map(|it| it.keys());
+            let is_unknown =
+                |key: &&String| !key.starts_with(['@', '$']) && !known.contains(&key.as_str());
+            if let Some(key) = keys.find(is_unknown) {
+                let known = known.join(", ").replace(", next", "");
+                return Err(format!(
+                    "{level} has the unknown key {key:?}, which would be ignored: use {known}, or begin a comment with @"
+                ));
+            }
+        }
+        Self::read(text)
+    }
+
     /// The request goes to the new gateway, whichever host its URL names: that is just its `Host`.
     pub fn host_and_target(&self) -> (&str, String) {
         let url = self.request.url.trim();
@@ -182,5 +215,18 @@ mod tests {
                 .is_some()
         );
         assert!(difference(json!({"status_code": 200, "body": {"a": 2}})).is_some());
+    }
+
+    #[test]
+    fn a_misspelt_key_is_refused_for_publishing_and_tolerated_in_stored_versions() {
+        let spec = |out: Value| json!({"@note": "", "in": {"url": "/a"}, "out": out}).to_string();
+        let misspelt = spec(json!({"status_code": 200, "headers": {"X-Must": "be"}}));
+        let error = Spec::read_strictly(misspelt.as_bytes()).expect_err("refused");
+        assert!(
+            error.contains("`out` has the unknown key \"headers\""),
+            "{error}"
+        );
+        assert!(Spec::read(misspelt.as_bytes()).is_ok());
+        assert!(Spec::read_strictly(spec(json!({"status_code": 200})).as_bytes()).is_ok());
     }
 }
