@@ -85,7 +85,8 @@ labels:
 {{- $items = list (include "krakend.scalar" $value) }}
 {{- end }}
 - name: {{ $.prefix }}_{{ upper $key }}
-  value: {{ join "," $items | quote }}
+  {{- /* Kubernetes reads $$ as $, and $(NAME) as a reference. */}}
+  value: {{ join "," $items | replace "$" "$$" | quote }}
 {{- end }}
 {{- end }}
 
