@@ -75,7 +75,7 @@ services:
   publish:
     <<: [*manager-image, *hardened]
     depends_on: [manager-1, manager-2, manager-3]
-    command: [config, publish, /etc/krakend, --if-changed, --yes, --wait]
+    command: [config, publish, /etc/krakend, --if-changed, --wait]
     environment:
       KRAKEND_CM_SERVER: http://manager-1:9897,http://manager-2:9897,http://manager-3:9897
       KRAKEND_CM_TOKEN_FILE: /run/secrets/manager/admin-token

@@ -1,35 +1,39 @@
 #!/bin/sh
 # A configuration from Git to a fleet. Works in any CI; github.yml beside it shows one.
 #
-#   gateway.sh check DIR      on a pull request: fails if DIR cannot be published, and prints what would change
-#   gateway.sh publish DIR    after the merge: publishes, waits, and leaves no node on a version that failed
+#   gateway.sh check DIR [FLAG...]      on a pull request: fails if DIR cannot be published, and prints what would change
+#   gateway.sh publish DIR [FLAG...]    after the merge: publishes, waits, and leaves no node on a version that failed
+#
+# The flags go to `config check` or `config publish`, for example --variables. Removed endpoints and other intended changes are
+# declared in DIR/expect, where the review sees them; `check` prints the lines.
 #
 # KRAKEND_CM_SERVER and KRAKEND_CM_TOKEN name the managers and an operator's token; FLEET the fleet.
 set -eu
 what=${1:?check or publish} dir=${2:?the directory with the configuration}
+shift 2
 fleet=${FLEET:-default}
 
 cm() { krakend-cluster-manager "$@" --fleet "$fleet"; }
 
 case $what in
 check)
-    cm config check "$dir"
-    cm config diff --file "$dir"
+    cm config check "$dir" "$@"
+    cm config diff --file "$dir" "$@"
     ;;
 publish)
     message=$(git -C "$dir" log -1 --format='%h %s' | cut -c1-200)
     code=0
-    # --yes: the review of the pull request has seen which endpoints go.
-    cm config publish "$dir" --message "$message" --yes --wait --timeout "${TIMEOUT:-3h}" || code=$?
+    # Without a terminal nothing is asked, and an abort does not bar the content.
+    cm config publish "$dir" --message "$message" --wait --timeout "${TIMEOUT:-3h}" "$@" </dev/null || code=$?
     # 3: it failed; 4: it took too long. A rollout that went back by itself has nothing left to abort.
     # After any other code nothing was published, or somebody else's version is on its way: leave that alone.
     if [ $code = 3 ] || [ $code = 4 ]; then
-        cm rollout abort --wait 2>/dev/null || true
+        cm rollout abort --wait </dev/null 2>/dev/null || true
     fi
     exit $code
     ;;
 *)
-    echo "usage: $0 check|publish DIR" >&2
+    echo "usage: $0 check|publish DIR [FLAG...]" >&2
     exit 2
     ;;
 esac

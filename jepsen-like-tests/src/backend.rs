@@ -123,6 +123,9 @@ async fn answer(
         parts.next().unwrap_or_default(),
     );
     *lock(&state).calls.entry(format!("/{kind}")).or_default() += 1;
+    if kind == "status" {
+        return Response::builder().status(rest).body(Full::default());
+    }
     if kind == "slow" {
         lock(&state).slow_in_flight += 1;
         tokio::time::sleep(SLOW).await;

@@ -88,7 +88,7 @@ fleetDefaults:
     whenQuiet: proceed
     onFailure: roll-back
     approval: false
-  # More flags for every publication, such as --variables or --allow-warnings.
+  # More flags for every publication, such as --variables, or --expect=removed:/old for an intended change.
   publishArgs: []
 
   replicas: 3

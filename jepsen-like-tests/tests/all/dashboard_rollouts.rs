@@ -210,6 +210,28 @@ async fn a_restart_has_the_same_track(page: &Page<'_>) -> Result<()> {
     .await
 }
 
+/// Two endpoints go, and only the ticked one is excused.
+async fn only_ticked_changes_are_declared(page: &Page<'_>, dir: &Path, text: &str) -> Result<()> {
+    let renamed = text.replace("/slow", "/fast").replace("/home/", "/homes/");
+    ask_to_publish(page, &renamed).await?;
+    says(
+        page,
+        "dialog[open] .choice",
+        r"^[^|]*/home/[^|]*\|[^|]*/slow[^|]*$",
+    )
+    .await?;
+    page.click("choice").await?;
+    page.picture(dir, "rollout-intended").await?;
+    page.click("confirm").await?;
+    page.shows("track-title", "v4").await?;
+    let rollout = page.api("/v1/fleets/default/rollouts/4").await?;
+    ensure!(
+        rollout["expected"] == json!(["removed:GET /home/{id}"]),
+        "{rollout}"
+    );
+    Ok(())
+}
+
 async fn everything(page: &Page<'_>, dir: &Path, pool: &Pool, backend: &str) -> Result<()> {
     let document = |timeout| document(backend, timeout);
     let first = serde_json::from_str(&document("2s"))?;
@@ -229,6 +251,7 @@ async fn everything(page: &Page<'_>, dir: &Path, pool: &Pool, backend: &str) -> 
     failed_content_is_refused(page, dir, &document("3s")).await?;
     a_large_track_is_bounded(page, dir).await?;
     a_restart_has_the_same_track(page).await?;
+    only_ticked_changes_are_declared(page, dir, &document("2s")).await?;
     page.was_accessible()
 }
 

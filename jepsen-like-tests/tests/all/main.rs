@@ -70,6 +70,7 @@ mod reads_and_writes;
 mod recover_crash;
 mod reload;
 mod rollouts;
+mod rollouts_declared;
 mod rollouts_judged;
 mod scheduled_backups;
 mod seat_faults;

@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const SLOW: Duration = Duration::from_secs(120);
 
 /// Where `prometheus` and `promtool` are: named, on the `PATH`, or where `cargo xtask setup` puts them.
-fn programs() -> Option<PathBuf> {
+pub fn programs() -> Option<PathBuf> {
     let named = std::env::var_os("PROMETHEUS_DIR").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let on_path = std::env::split_paths(&path).collect::<Vec<_>>();

@@ -48,7 +48,7 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
     .await?;
     let alarms = staged.alarms().await?;
     ensure!(
-        matches!(&alarms[..], [one] if one.starts_with("rollout-halted fleet default: v2 by admin")),
+        matches!(&alarms[..], [one] if one.starts_with("rollout-rolled-back fleet default: v2 by admin")),
         "{alarms:?}"
     );
     let again = staged.publish(&wrong_host, "", 1).await?;

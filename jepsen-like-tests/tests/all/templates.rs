@@ -405,7 +405,7 @@ async fn a_fleet_with_both_gateways_asks_its_krakend_too() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_yaml_file_with_actions_is_published_as_a_template() -> Result<()> {
+async fn a_single_valid_file_with_actions_is_published_as_a_template() -> Result<()> {
     let staged = Staged::start(1).await?;
     let mut repository = Repository::new(&staged, "gateway");
     let backend = staged.backend.url();
@@ -417,5 +417,17 @@ async fn a_single_yaml_file_with_actions_is_published_as_a_template() -> Result<
     repository
         .config("publish --yes --wait --var NAME=yaml", &[], 0)
         .await?;
-    comes_to_serve(&staged, ["yaml"; NODES]).await
+    comes_to_serve(&staged, ["yaml"; NODES]).await?;
+
+    let mut repository = Repository::new(&staged, "valid");
+    repository.write_main("", "{{ .s.name }}")?;
+    repository.write("values/s.json", r#"{"name": "setting"}"#)?;
+    let file = repository.dir.join("krakend.json");
+    std::fs::rename(repository.dir.join("krakend.tmpl"), &file)?;
+    repository.dir = file;
+    let output = repository.config("check", &[], 0).await?;
+    ensure!(output.contains("served literally"), "{output}");
+    let environment = [("FC_ENABLE", "1"), ("FC_SETTINGS", "values")];
+    repository.config("publish --wait", &environment, 0).await?;
+    comes_to_serve(&staged, ["setting"; NODES]).await
 }

@@ -153,6 +153,11 @@ pub struct ConfigurationDiff {
     pub changes: Vec<ConfigurationChange>,
     /// Unified diff of the two documents, indented canonical form, all context lines included.
     pub unified: String,
+    /// Changed scripts, queries, specs and templates; not for viewers.
+    #[serde(default)]
+    pub files: Vec<crate::FileDiff>,
+    #[serde(default)]
+    pub declarable: Vec<crate::DeclarableChange>,
 }
 
 /// One endpoint, or one part of the document outside of endpoints, that differs.

@@ -12,6 +12,7 @@ mod event;
 mod feature_level;
 mod fleet;
 mod join_token;
+mod judge;
 mod keyring;
 mod license;
 mod manager;
@@ -38,6 +39,9 @@ pub use event::{Event, EventKind, EventList};
 pub use feature_level::{FeatureLevel, FeatureLevelRaised, ManagerFeatureLevel};
 pub use fleet::{Fleet, FleetList};
 pub use join_token::{JoinRole, JoinToken, JoinTokenList, NewJoinToken};
+pub use judge::{
+    DeclarableChange, ExternalCheck, ExternalCheckRequest, FileDiff, JudgeSettings, RolloutNote,
+};
 pub use keyring::{GossipKey, GossipKeyInUse, GossipKeyInstalled, GossipKeyRemoved, KeyringStatus};
 pub use license::{License, LicenseCheck, LicenseState};
 pub use manager::{

@@ -8,7 +8,8 @@ pub struct RolloutPolicy {
     /// Start from the policy that suits the fleet's size when a rollout begins.
     #[serde(default)]
     pub recommended: bool,
-    /// The nodes that go first: a number (`2`), a share (`5%`), or one for each value of a label (`each:zone`). Default: `0`.
+    /// The nodes that go first: a number (`2`), a share (`5%`), one for each value of a label (`each:zone`), or chosen ones
+    /// (`name:gw1,gw2`, `label:track=canary`). Default: `0`.
     #[serde(default)]
     pub canary: Option<String>,
     /// After the canary: how many nodes have the change after each batch (`10%,50%`, then the rest), or the size of every batch
@@ -67,6 +68,11 @@ pub struct FleetPolicy {
     pub freeze: Option<Freeze>,
     /// What a rollout would do if it began now; absent without a policy.
     pub preview: Option<RolloutPreview>,
+    /// Absent from managers of release 0.1.
+    #[serde(default)]
+    pub judge: Option<crate::JudgeSettings>,
+    #[serde(default)]
+    pub checks: Vec<crate::ExternalCheck>,
 }
 
 /// A policy applied to the nodes that are active.

@@ -22,6 +22,9 @@ pub struct Rollout {
     /// Names of the fleet's nodes that wait for a seat and serve another version. They get this one with their seat.
     #[serde(default)]
     pub waiting_for_seat: Vec<String>,
+    /// Names of the nodes without a seat that were sent this version, and have not refused it.
+    #[serde(default)]
+    pub sent_without_seat: Vec<String>,
 }
 
 /// Where a rollout stands.

@@ -33,6 +33,15 @@ pub struct RolloutSummary {
     /// After a failure: names of the running nodes that have not confirmed the way back, and may still have the change.
     #[serde(default)]
     pub unconfirmed_nodes: Vec<String>,
+    /// Names of the unreachable nodes that keep the next ones from switching.
+    #[serde(default)]
+    pub blocking_nodes: Vec<String>,
+    /// It completed although none of its windows could be judged.
+    #[serde(default)]
+    pub not_judged: bool,
+    /// Of the latest comparison.
+    #[serde(default)]
+    pub notes: Vec<crate::RolloutNote>,
 }
 
 /// A staged rollout with its batches.
@@ -49,6 +58,11 @@ pub struct StagedRollout {
     /// When the present verification window ends.
     pub verifying_until: Option<String>,
     pub batches: Vec<RolloutBatch>,
+    /// The findings that were declared, as for `expect`.
+    #[serde(default)]
+    pub expected: Vec<String>,
+    #[serde(default)]
+    pub judge: crate::JudgeSettings,
 }
 
 /// Newest first.
@@ -122,12 +136,15 @@ pub enum RolloutAction {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RolloutReason {
-    /// Stable: `not-prepared`, `refused`, `late`, `lost`, `errors`, `client-errors`, `rejections-gone`, `slow`, `restarts`,
-    /// `memory`, `no-traffic`, `no-statistics`, `backend`, `paused`, `aborted`.
+    /// Stable: `not-prepared`, `refused`, `late`, `lost`, `errors`, `client-errors`, `redirects`, `rejections-gone`, `slow`,
+    /// `restarts`, `memory`, `no-traffic`, `no-statistics`, `backend`, `check-failed`, `check-unreachable`, `paused`, `aborted`.
     pub kind: String,
     pub message: String,
     /// Name of the node that it is about.
     pub node: Option<String>,
+    /// The value for `expect` that declares this finding, if there is one.
+    #[serde(default)]
+    pub expect: Option<String>,
 }
 
 /// Nodes that switch in one step.
@@ -135,7 +152,7 @@ pub struct RolloutReason {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RolloutBatch {
     pub nodes: Vec<RolloutNode>,
-    /// It passed, and the rollout went on.
+    /// The rollout went on after it; unjudged, if its comparison is `quiet`.
     pub passed: bool,
     /// The newest comparison of this step; for the last batch, that of the hour after it.
     pub comparison: Option<Comparison>,
@@ -180,12 +197,15 @@ pub enum RolloutStep {
 pub struct Comparison {
     pub since: String,
     pub until: String,
-    /// No old node is left, so `old` is the fleet itself in the minutes before the rollout.
+    /// No old node gets requests, so `old` is the switched nodes before their switch.
     pub against_before: bool,
-    /// Whether there are too few requests to judge by.
+    /// Not judged: there are too few requests, or none to compare them with.
     pub quiet: bool,
     pub new: ComparedSide,
     pub old: ComparedSide,
+    /// The switched nodes before their switch; only in a rollout's latest comparison.
+    #[serde(default)]
+    pub before: Option<ComparedSide>,
     /// The endpoint that a finding is about, then the busiest.
     pub endpoints: Vec<ComparedEndpoint>,
 }
@@ -201,7 +221,7 @@ pub struct ComparedSide {
     pub client_errors: u64,
     /// 401, 403 and 429.
     pub rejections: u64,
-    /// Absent during the first 30 seconds.
+    /// Absent during the warm-up.
     pub p99_ms: Option<f64>,
 }
 
@@ -213,6 +233,9 @@ pub struct ComparedEndpoint {
     pub endpoint: String,
     pub new: ComparedSide,
     pub old: ComparedSide,
+    /// The switched nodes before their switch; only in a rollout's latest comparison.
+    #[serde(default)]
+    pub before: Option<ComparedSide>,
 }
 
 /// Body of `POST /v1/fleets/{fleet}/rollouts`: a rollout that publishes nothing.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::{NodeRendering, TemplateRecord};
+use crate::{NodeRendering, TemplateRecord, for_each_file};
 
 /// The document's member that holds it.
 pub const KEY: &str = "@bundle";
@@ -108,6 +108,24 @@ impl Manifest {
         let is_needed = move |name: &str| self.render.is_some() || name == TemplateRecord::FILE;
         let sources = self.sources.iter().filter(move |it| is_needed(it.0));
         self.files.iter().chain(&self.specs).chain(sources)
+    }
+
+    /// The files that people read and review line by line: scripts, queries, specs and templates, but no keys or certificates.
+    pub fn reviewable(&self, document: &Value) -> Vec<(&String, &FileRef)> {
+        let mut scripts = Vec::new();
+        for_each_file(&mut document.clone(), &mut |path, key| {
+            if matches!(key, "sources" | "query_path") {
+                scripts.push(path.clone());
+            }
+        });
+        let scripts = self.files.iter().filter(|it| scripts.contains(it.0));
+        let is_template = |name: &str| {
+            [".tmpl", ".lua", ".graphql"]
+                .iter()
+                .any(|it| name.ends_with(it))
+        };
+        let templates = self.sources.iter().filter(|it| is_template(it.0));
+        scripts.chain(&self.specs).chain(templates).collect()
     }
 
     pub fn all(&self) -> impl Iterator<Item = (&String, &FileRef)> {

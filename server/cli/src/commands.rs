@@ -28,7 +28,7 @@ pub enum Command {
         #[command(flatten)]
         watch: watch::Watch,
     },
-    /// Fleets, which are named sets of nodes that share one configuration: list, create, remove, policy, freeze, unfreeze, gateway
+    /// Fleets, which are named sets of nodes that share one configuration: list, create, remove, policy, check, freeze, unfreeze, gateway
     #[command(subcommand)]
     Fleets(Fleets),
     /// Nodes, by name or id: list, show, drain, undrain, restart, remove, log

@@ -3,6 +3,7 @@
 mod back;
 mod check;
 mod condition;
+mod expectations;
 mod export;
 mod lost;
 mod lua_modules;
@@ -252,14 +253,23 @@ impl Config {
                 let asked = (from, to, show_secrets);
                 let document = match &file {
                     Some(file) => {
-                        Some(reading.read(client, (file, &fleet), output).await?.document)
+                        let source = reading.read(client, (file, &fleet), output).await?;
+                        source.store_reviewable(client, &fleet).await?;
+                        Some(source.document)
                     }
                     None => None,
                 };
                 let diff = difference(client, &fleet, asked, document).await?;
-                output.print(&diff, |diff| match unified {
-                    true => diff.unified.trim_end().to_owned(),
-                    false => changes(diff),
+                let declared = file.as_deref().map(expectations::of_directory);
+                let declared = declared.transpose()?.unwrap_or_default();
+                output.print(&diff, |diff| {
+                    if unified {
+                        let files: String =
+                            diff.files.iter().map(|it| it.unified.as_str()).collect();
+                        return format!("{}{files}", diff.unified).trim_end().to_owned();
+                    }
+                    let undeclared = expectations::undeclared(diff, &declared);
+                    changes(diff) + &undeclared.map(|it| format!("\n\n{it}")).unwrap_or_default()
                 })?;
                 let takes_default = if file.is_some() { from } else { to }.is_none();
                 back::note_unserved_newest(client, &fleet, takes_default).await;

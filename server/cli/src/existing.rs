@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{client::ApiClient, commands::encode, hint::hint, members};
 
 /// What the trail says that was done, as the group's state words it.
-const ACTIONS: [&str; 44] = [
+const ACTIONS: [&str; 46] = [
     "abort-rollout",
     "approve-rollout",
     "change-gateway",
@@ -31,6 +31,7 @@ const ACTIONS: [&str; 44] = [
     "raise-feature-level",
     "recover-group",
     "register-node",
+    "remove-check",
     "remove-fleet",
     "remove-gossip-key",
     "remove-license",
@@ -47,6 +48,7 @@ const ACTIONS: [&str; 44] = [
     "revoke-token",
     "rollback",
     "rotate-secret",
+    "set-check",
     "set-policy",
     "transfer-leadership",
     "undrain-node",

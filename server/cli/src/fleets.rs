@@ -9,7 +9,7 @@ use super::{
     client::{ApiClient, Ask},
     commands::{delete, encode},
     members::all_fleets,
-    policy::Policy,
+    policy::{Checks, Policy},
     rollout::{self, Start, Wait, explained, words},
     table::Table,
     tables::or_dash,
@@ -38,6 +38,9 @@ pub enum Fleets {
     /// Without a word or flags it shows the policy, the freeze, and what a rollout would do. Flags change only what they name. A
     /// rollout that is under way keeps the rules that it began with.
     Policy(Policy),
+    /// External checks, which a fleet's rollouts must pass: set, remove. `fleets policy` lists them
+    #[command(subcommand)]
+    Check(Checks),
     /// Stop pipelines from starting rollouts; people at a terminal still can, and anybody can roll back
     Freeze {
         /// Fleet to use
@@ -93,6 +96,10 @@ impl Fleets {
                 delete(client, &path(&name, "")).await?;
                 let text = format!("removed fleet {name} with its versions and join tokens");
                 output.done("remove-fleet", &name, &text)
+            }
+            Self::Check(checks) => {
+                crate::rollout::explained(client, checks.fleet(), checks.run(client, output).await)
+                    .await
             }
             Self::Policy(policy) => {
                 let fleet = policy.fleet.clone();

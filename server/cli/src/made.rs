@@ -42,6 +42,9 @@ pub fn rules() -> api::RolloutRules {
 /// Rollout 7 of fleet `edge`, from v1 to v2.
 pub fn summary(phase: api::RolloutPhase, actions: &[api::RolloutAction]) -> api::RolloutSummary {
     api::RolloutSummary {
+        blocking_nodes: Vec::new(),
+        not_judged: false,
+        notes: Vec::new(),
         unconfirmed_nodes: Vec::new(),
         id: 7,
         fleet: "edge".into(),
@@ -78,6 +81,8 @@ pub fn staged(phase: api::RolloutPhase) -> api::StagedRollout {
         comparison: None,
     };
     api::StagedRollout {
+        expected: Vec::new(),
+        judge: api::JudgeSettings::default(),
         summary: summary(phase, &[]),
         rules: rules(),
         urgent: None,

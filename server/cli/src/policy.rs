@@ -1,6 +1,8 @@
 //! `fleets policy`: how a fleet's rollouts go.
 
+mod checks;
 mod flags;
+pub mod judge_flags;
 
 use http::Method;
 use krakend_api as api;
@@ -14,8 +16,10 @@ use super::{
     rollout::words::{batches, rules},
     tables::{labelled, span},
 };
+pub use checks::Checks;
 use flags::as_typed;
 pub use flags::{HEADING, PolicyFlags};
+pub use judge_flags::JudgeFlags;
 
 #[derive(clap::Args)]
 pub struct Policy {
@@ -27,6 +31,8 @@ pub struct Policy {
     pub fleet: String,
     #[command(flatten)]
     flags: Box<PolicyFlags>,
+    #[command(flatten)]
+    judge: Box<JudgeFlags>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -40,7 +46,10 @@ enum Afresh {
 impl Policy {
     pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
         let (fleet, flags) = (self.fleet.as_str(), &self.flags);
-        let found = match self.afresh {
+        if !self.judge.is_empty() && self.afresh != Some(Afresh::None) {
+            require_judge(&of(client, fleet).await?)?;
+        }
+        let mut found = match self.afresh {
             None if flags.is_empty() => of(client, fleet).await?,
             None => {
                 let kept = of(client, fleet).await?.policy.unwrap_or_default();
@@ -53,7 +62,7 @@ impl Policy {
                 };
                 put(client, fleet, &flags.over(recommended)).await?
             }
-            Some(Afresh::None) if flags.is_empty() => {
+            Some(Afresh::None) if flags.is_empty() && self.judge.is_empty() => {
                 delete(client, &path(fleet, "/policy")).await?;
                 of(client, fleet).await?
             }
@@ -62,8 +71,28 @@ impl Policy {
                 return Err(Ended::with(WRONG_USE, text));
             }
         };
+        let current = found.judge.clone().unwrap_or_default();
+        let kept = Some(current.clone()).filter(|_| self.afresh.is_none());
+        let wanted = self.judge.over(kept.unwrap_or_default());
+        if wanted != current {
+            let request = Ask {
+                method: Method::PUT,
+                ..Ask::post(path(fleet, "/policy/judge"), &serde_json::to_value(wanted)?)
+            };
+            client.ask(request).await?;
+            found = of(client, fleet).await?;
+        }
         output.print(&found, shown)
     }
+}
+
+/// An older manager would ignore the judge's options.
+pub fn require_judge(policy: &api::FleetPolicy) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        policy.judge.is_some(),
+        "this manager is too old for expectations, thresholds and checks, so nothing was changed: upgrade every manager, then run `feature-level raise`"
+    );
+    Ok(())
 }
 
 pub async fn of(client: &ApiClient, fleet: &str) -> anyhow::Result<api::FleetPolicy> {
@@ -92,11 +121,27 @@ fn shown(found: &api::FleetPolicy) -> String {
         Some(typed) => typed,
     };
     let freeze = found.freeze.as_ref().map_or("none".into(), frozen);
-    let head = labelled([
-        ("Fleet", found.fleet.clone()),
-        ("Policy", policy),
-        ("Freeze", freeze),
-    ]);
+    let mut rows = vec![("Fleet", found.fleet.clone()), ("Policy", policy)];
+    let judge = found.judge.as_ref().and_then(judge_flags::as_typed);
+    rows.extend(judge.map(|it| ("Judge", it)));
+    rows.extend(
+        found
+            .checks
+            .iter()
+            .map(|it| ("Check", checks::describe(it))),
+    );
+    let has_windows = found
+        .preview
+        .as_ref()
+        .is_some_and(|it| it.rules.verify_s > 0);
+    if rows.len() > 2 && !has_windows {
+        rows.push((
+            "",
+            "these count only in rollouts that have a window (--verify)".into(),
+        ));
+    }
+    rows.push(("Freeze", freeze));
+    let head = labelled(rows);
     let Some(preview) = &found.preview else {
         return head;
     };
@@ -132,6 +177,8 @@ mod tests {
             policy: None,
             freeze: None,
             preview: None,
+            judge: None,
+            checks: Vec::new(),
         };
         assert!(
             shown(&found).contains("all nodes at once; `fleets policy recommended --fleet edge`")

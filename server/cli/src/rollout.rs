@@ -69,7 +69,20 @@ pub enum Rollouts {
     /// With --wait it exits with 0 once they are back, since that is what was asked for.
     Abort(Act),
     /// Allow content that failed again, and roll it out anew if it is the newest version
-    Retry(Act),
+    ///
+    /// The flags override those of the failed rollout.
+    Retry(Box<Retry>),
+}
+
+#[derive(clap::Args)]
+pub struct Retry {
+    #[command(flatten)]
+    act: Act,
+    /// The finding that stopped it is intended, and does not stop it again
+    #[arg(long)]
+    accept: bool,
+    #[command(flatten)]
+    start: Start,
 }
 
 #[derive(clap::Args)]
@@ -109,15 +122,29 @@ impl Rollouts {
                 (&which.fleet, which.watch(client, *timeout, output).await)
             }
             Self::Pause(which) => {
-                let done = which.act(client, Action::Pause, None, output).await;
+                let done = which.act(client, Action::Pause, &[], None, output).await;
                 (&which.fleet, done)
             }
             Self::Resume(act) => act.run(client, Action::Resume, output).await,
             Self::Approve(act) => act.run(client, Action::Approve, output).await,
             Self::Abort(act) => act.run(client, Action::Abort, output).await,
-            Self::Retry(act) => act.run(client, Action::Retry, output).await,
+            Self::Retry(retry) => (&retry.act.which.fleet, retry.run(client, output).await),
         };
         explained(client, fleet, done).await
+    }
+}
+
+impl Retry {
+    async fn run(&self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let Act { which, wait } = &self.act;
+        if self.accept || self.start.has_flags() {
+            crate::policy::require_judge(&crate::policy::of(client, &which.fleet).await?)?;
+        }
+        let mut parameters = self.start.prepare(client, &which.fleet).await?;
+        parameters.extend(self.accept.then(|| "accept=true".to_owned()));
+        which
+            .act(client, Action::Retry, &parameters, Some(*wait), output)
+            .await
     }
 }
 
@@ -129,7 +156,11 @@ impl Act {
         action: Action,
         output: Output,
     ) -> (&String, anyhow::Result<()>) {
-        let done = self.which.act(client, action, Some(self.wait), output);
+        // A person's abort bars the content, and a pipeline's does not.
+        let parameters = Vec::from_iter(is_attended().then(|| "attended=true".to_owned()));
+        let done = self
+            .which
+            .act(client, action, &parameters, Some(self.wait), output);
         (&self.which.fleet, done.await)
     }
 }
@@ -166,15 +197,14 @@ impl Which {
         &self,
         client: &ApiClient,
         action: Action,
+        parameters: &[String],
         wait: Option<Wait>,
         output: Output,
     ) -> anyhow::Result<()> {
         let fleet = self.fleet.as_str();
         let id = id_or_newest(client, fleet, self.id).await?;
         let mut path = path(fleet, &format!("/rollouts/{id}/{}", word(action)));
-        if action == Action::Retry {
-            // It starts a rollout, which a freeze may stop.
-            let parameters = Start::default().prepare(client, fleet).await?;
+        if !parameters.is_empty() {
             path = format!("{path}?{}", parameters.join("&"));
         }
         let after = client.ask(Ask::post(path, &serde_json::json!({}))).await?;

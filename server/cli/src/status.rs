@@ -62,6 +62,8 @@ struct Summary {
     entries_per_s: Option<f64>,
     rollouts: Vec<Standing>,
     license: api::License,
+    /// The level that `feature-level raise` would give, when all managers support a higher one than the group uses.
+    feature_level_due: Option<u32>,
 }
 
 pub async fn run(client: &ApiClient, watch: Watch, output: Output) -> anyhow::Result<()> {
@@ -110,7 +112,9 @@ async fn summary(client: &ApiClient, status: api::GroupStatus) -> anyhow::Result
     let draining = nodes
         .iter()
         .filter(|it| lives(it) && it.draining_since.is_some());
+    let levels = client.get("/v1/feature-level?consistency=stale").await;
     Ok(Summary {
+        feature_level_due: levels.ok().as_ref().and_then(due_level),
         healthy: problems.is_empty(),
         problems,
         status,
@@ -250,6 +254,11 @@ fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[Strin
     problems
 }
 
+fn due_level(levels: &api::FeatureLevel) -> Option<u32> {
+    let lowest = levels.managers.iter().map(|it| it.supported).min()??;
+    (lowest > levels.level).then_some(lowest)
+}
+
 fn shown(summary: &Summary) -> String {
     let (status, license) = (&summary.status, &summary.license);
     let colours = has_colours();
@@ -319,6 +328,11 @@ fn shown(summary: &Summary) -> String {
         license.seats_used,
         license.max_nodes
     ));
+    if let Some(level) = summary.feature_level_due {
+        lines.push(format!(
+            "Upgrade    all managers support feature level {level}: `feature-level raise` turns its features on, and ends the way back"
+        ));
+    }
     if status.alarms.is_empty() {
         lines.push("Alarms     none".into());
     }
@@ -448,5 +462,24 @@ mod tests {
             "Lag        c is furthest behind: 3 entries, 40 ms"
         );
         assert_eq!(furthest_behind(&managers[..1]), None);
+    }
+
+    #[test]
+    fn a_level_is_due_once_every_manager_is_known_to_support_it() {
+        let due = |supported: [Option<u32>; 2]| {
+            let manager = |supported| api::ManagerFeatureLevel {
+                id: String::new(),
+                name: String::new(),
+                supported,
+            };
+            due_level(&api::FeatureLevel {
+                level: 11,
+                supported: 12,
+                managers: supported.map(manager).into(),
+            })
+        };
+        assert_eq!(due([Some(12), Some(13)]), Some(12));
+        assert_eq!(due([Some(12), Some(11)]), None);
+        assert_eq!(due([Some(12), None]), None);
     }
 }

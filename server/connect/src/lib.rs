@@ -43,21 +43,25 @@ pub struct Connector {
 impl Connector {
     /// `ca_file` replaces the authorities that the machine trusts; `setting` is what names it.
     pub fn new(ca_file: Option<&Path>, setting: &'static str) -> anyhow::Result<Self> {
+        let Some(path) = ca_file else {
+            return Self::with_authorities(None, setting);
+        };
+        let pem = krakend_settings::read(path)
+            .with_context(|| format!("reading the authorities in {}", path.display()))?;
+        Self::with_authorities(Some(&pem), setting)
+            .with_context(|| format!("{} holds no usable certificate", path.display()))
+    }
+
+    /// The same with the authorities as PEM.
+    pub fn with_authorities(pem: Option<&[u8]>, setting: &'static str) -> anyhow::Result<Self> {
         let mut http = HttpConnector::new();
         http.enforce_http(false);
         http.set_nodelay(true);
         let mut roots = RootCertStore::empty();
-        match ca_file {
-            Some(path) => {
-                let pem = krakend_settings::read(path)
-                    .with_context(|| format!("reading the authorities in {}", path.display()))?;
-                for authority in CertificateDer::pem_slice_iter(&pem) {
-                    let usable = authority
-                        .map_err(anyhow::Error::from)
-                        .and_then(|it| Ok(roots.add(it)?));
-                    usable.with_context(|| {
-                        format!("{} holds no usable certificate", path.display())
-                    })?;
+        match pem {
+            Some(pem) => {
+                for authority in CertificateDer::pem_slice_iter(pem) {
+                    roots.add(authority?)?;
                 }
             }
             None => {

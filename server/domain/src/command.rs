@@ -1,14 +1,20 @@
-use bytes::Bytes;
+//! The commands of the Raft log.
+
+mod payloads;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    Action, AuditActor, BackupReport, Chunk, Digest, FileDrift, FleetName, GatewayKind,
-    GossipKeyId, GossipKeyRecord, How, JoinTokenRecord, Labels, LicenseRecord, MEMBERSHIP_LEVEL,
-    ManagerChange, ManagerId, Millis, NewEpoch, NodeCertificate, NodeId, NodeProfile, NodeState,
-    PROFILE_LEVEL, Policy, RELEASED_LEVEL, ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step,
-    TROUBLE_LEVEL, TokenId, TokenRecord, TokenScope, Trouble,
+    Action, AuditActor, BackupReport, Chunk, Digest, ExternalCheck, FileDrift, FleetName,
+    GatewayKind, GossipKeyId, GossipKeyRecord, How, JUDGE_LEVEL, JoinTokenRecord, JudgeOptions,
+    JudgeSettings, Labels, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
+    NodeCertificate, NodeId, NodeProfile, NodeState, PROFILE_LEVEL, Policy, RELEASED_LEVEL,
+    ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step, TROUBLE_LEVEL, TokenId, TokenRecord,
+    TokenScope, Trouble,
 };
+
+pub use payloads::{ManagerRecord, NodeRegistration, Publication, Retry};
 
 /// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -349,6 +355,24 @@ pub enum Command {
     RevokeNode {
         node_id: NodeId,
     },
+    /// Gives these options to the rollout that `command` begins, if it begins one.
+    WithJudgeOptions {
+        options: Box<JudgeOptions>,
+        command: Box<Command>,
+    },
+    SetJudgeSettings {
+        fleet: FleetName,
+        settings: JudgeSettings,
+        by: String,
+    },
+    /// `None` removes it.
+    SetExternalCheck {
+        fleet: FleetName,
+        name: String,
+        check: Option<Box<ExternalCheck>>,
+        by: String,
+    },
+    RetryRollout(Box<Retry>),
 }
 
 impl Command {
@@ -359,17 +383,21 @@ impl Command {
             | Self::RegisterNodeWith { .. }
             | Self::RevokeNode { .. }
             | Self::ReportRefusedEnrollment { .. } => PROFILE_LEVEL,
-            Self::AdvanceRollout { step, .. } if matches!(**step, Step::Join(_)) => {
-                MEMBERSHIP_LEVEL
+            Self::WithJudgeOptions { .. }
+            | Self::SetJudgeSettings { .. }
+            | Self::SetExternalCheck { .. }
+            | Self::RetryRollout(_) => JUDGE_LEVEL,
+            Self::AdvanceRollout { step, .. } => step.needs_level(),
+            Self::PublishWith { how, .. } | Self::BeginRollout { how, .. } => {
+                how.policy.needs_level()
+            }
+            Self::SetPolicy { policy, .. } => {
+                policy.as_ref().map_or(ROLLOUT_LEVEL, Policy::needs_level)
             }
             Self::DeclareFleet { .. } => 11,
             Self::ReportTrouble { .. } => TROUBLE_LEVEL,
-            Self::PublishWith { .. }
-            | Self::SetPolicy { .. }
-            | Self::SetFreeze { .. }
-            | Self::BeginRollout { .. }
+            Self::SetFreeze { .. }
             | Self::SteerRollout { .. }
-            | Self::AdvanceRollout { .. }
             | Self::SetLabels { .. }
             | Self::StoreFile { .. } => ROLLOUT_LEVEL,
             Self::ConfirmClock { .. }
@@ -415,11 +443,30 @@ impl Command {
 
     /// What it publishes, in whichever form.
     pub fn publication(&self) -> Option<&Publication> {
-        match self.plain() {
+        match self.without_options() {
             Self::Publish(publication)
             | Self::PublishStaged { publication, .. }
             | Self::PublishWith { publication, .. } => Some(publication),
             _ => None,
+        }
+    }
+
+    /// As [`Self::plain`], and without the judge's options.
+    pub fn without_options(&self) -> &Self {
+        match self.plain() {
+            Self::WithJudgeOptions { command, .. } => command.plain(),
+            command => command,
+        }
+    }
+
+    /// Wraps the command only if there are options, because that needs a higher feature level.
+    pub fn with_judge_options(self, options: JudgeOptions) -> Self {
+        if options == JudgeOptions::default() {
+            return self;
+        }
+        Self::WithJudgeOptions {
+            options: Box::new(options),
+            command: Box::new(self),
         }
     }
 
@@ -430,48 +477,4 @@ impl Command {
             command => command,
         }
     }
-}
-
-/// Names and addresses of a manager.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ManagerRecord {
-    pub id: ManagerId,
-    pub name: String,
-    pub raft_address: String,
-    pub node_address: String,
-    pub http_address: String,
-    pub version: String,
-}
-
-/// What a node says of itself when its session begins.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeRegistration {
-    pub node_id: NodeId,
-    /// Made with the node's data directory; tells two machines with one id apart.
-    pub store_id: Uuid,
-    pub fleet: FleetName,
-    pub name: String,
-    pub gateway_address: String,
-    pub gossip_address: String,
-    pub gateway: GatewayKind,
-    pub gateway_version: String,
-    pub version: String,
-    /// End of the lease that this registration gives.
-    pub lease_until_ms: Millis,
-}
-
-/// A new configuration version. The leader has parsed and checked it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Publication {
-    pub fleet: FleetName,
-    /// Digest of the version that the author started from; `None` for the first.
-    pub parent: Option<Digest>,
-    /// SHA-256 of the canonical form (RFC 8785).
-    pub digest: Digest,
-    /// The document as published, compressed with zstd.
-    pub body: Bytes,
-    /// Length of the document before compression.
-    pub size_bytes: u64,
-    pub author: String,
-    pub message: String,
 }

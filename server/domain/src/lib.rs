@@ -40,7 +40,7 @@ pub use clock::{
     Advance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance, judge,
     plan_clock_reports, span,
 };
-pub use command::{Command, LogEntry, ManagerRecord, NodeRegistration, Publication};
+pub use command::{Command, LogEntry, ManagerRecord, NodeRegistration, Publication, Retry};
 pub use event::{Event, EventKind};
 pub use health::{Endpoints, Finding, Health, HealthLimits, ReadEndpoints, Symptom, examine};
 pub use idempotency::IdempotencyRecord;
@@ -65,10 +65,13 @@ pub use operation::{DrainOrder, Draining, FileDrift};
 pub use outcome::{Applied, Outcome, Rejected};
 pub use record::{RecordError, RecordKey};
 pub use rollout::{
-    Action, Amount, Batch, Batches, Canary, Change, ComparedEndpoint, Comparison, Culprit,
-    Evidence, Figures, Freeze, How, Judgement, Labels, MEMBERSHIP_LEVEL, Member, NodeOrder,
-    OnFailure, Phase, Plan, Policy, PolicyError, ROLLOUT_LEVEL, Reason, Rollout, Rules, Seen,
-    Share, Step, Subject, Verdict, WATCH_MS, WhenQuiet, is_label_key, next_step, plan_batches,
+    Action, Amount, Batch, Batches, Canary, Change, CheckKind, CheckOutcome, CheckResult,
+    ComparedEndpoint, Comparison, ComparisonDetails, Credential, Culprit, EndpointImpact,
+    EndpointPattern, Evidence, Expectation, ExternalCheck, Figures, FindingKind, FleetJudge,
+    Freeze, History, How, Impact, JUDGE_LEVEL, JudgeOptions, JudgeSettings, Judgement, Labels,
+    MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, Member, NodeOrder, Note, OnFailure, Phase, Plan, Policy,
+    PolicyError, ROLLOUT_LEVEL, Reason, ReportedSample, Rollout, Rules, Seen, Share, Step, Subject,
+    Verdict, WATCH_MS, WhenQuiet, is_label_key, next_step, plan_batches,
 };
 pub use secret::{
     CertificateLife, Dependents, NodeCertificate, SecretHolder, SecretId, SecretRecord, SecretStep,

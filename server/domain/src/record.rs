@@ -84,6 +84,10 @@ pub enum RecordKey {
     VersionHistory(FleetName, u64),
     /// The time at which a node was revoked, from feature level 12 on.
     RevokedNode(NodeId),
+    /// A fleet's thresholds and external checks, from feature level 12 on.
+    FleetJudge(FleetName),
+    /// A rollout's expectations and the details of its comparison, from feature level 12 on.
+    RolloutJudge(FleetName, u64),
 }
 
 /// A persisted record that cannot be read.

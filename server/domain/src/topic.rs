@@ -54,6 +54,8 @@ impl Topic {
             | RecordKey::Policy(_)
             | RecordKey::Freeze(_)
             | RecordKey::Orders(_)
+            | RecordKey::FleetJudge(_)
+            | RecordKey::RolloutJudge(..)
             | RecordKey::Rollout(..) => Some(Self::Fleets),
             RecordKey::Version(..) | RecordKey::VersionHistory(..) => Some(Self::Versions),
             RecordKey::License | RecordKey::LicenseNotes => Some(Self::License),

@@ -1,16 +1,19 @@
 //! The real state machine, planner and judge, driven as a leader drives them but in virtual time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use krakend_domain::{
-    Claims, ClusterState, Command, Digest, Evidence, FEATURE_LEVEL, FleetName, How, Judgement,
-    LicenseRecord, LiveSample, LogEntry, Millis, NodeId, NodeProfile, NodeRegistration, NodeState,
-    Publication, Role, Rollout, Sample, SampleStream, Seen, TokenRecord, next_step,
+    Claims, ClusterState, Command, Digest, EndpointImpact, Evidence, FEATURE_LEVEL, FleetName,
+    History, How, Impact, Judgement, LicenseRecord, LiveSample, LiveSeries, LogEntry, Millis,
+    NodeId, NodeProfile, NodeRegistration, NodeState, Publication, ReportedSample, Role, Rollout,
+    Sample, SampleStream, Seen, TokenRecord, next_step,
 };
 use uuid::Uuid;
 
-use crate::scenario::Scenario;
+use crate::random::Random;
+use crate::scenario::{FaultKind, Scenario};
 
 const START_MS: Millis = 1_800_000_000_000;
 
@@ -21,6 +24,9 @@ pub struct Cluster<'s> {
     pub now: Millis,
     fleet: FleetName,
     index: u64,
+    live: LiveSeries,
+    impact: Impact,
+    history: History,
     evidence: Option<Evidence>,
     judgement: Option<Judgement>,
 }
@@ -34,6 +40,9 @@ impl<'s> Cluster<'s> {
             now: START_MS,
             fleet: FleetName::default_fleet(),
             index: 0,
+            live: LiveSeries::begun(START_MS, u64::MAX),
+            impact: impact(scenario),
+            history: History::default(),
             evidence: None,
             judgement: None,
         };
@@ -145,10 +154,18 @@ impl<'s> Cluster<'s> {
     pub fn report(&mut self, node_id: NodeId, stream: SampleStream, sample: Sample) {
         let applied = self.state.node(node_id).and_then(|it| it.applied.as_ref());
         let whole = applied.filter(|it| it.at_ms < sample.start_ms);
-        let served = Some(whole.map_or(0, |it| it.generation));
+        let generation = Some(whole.map_or(0, |it| it.generation));
+        let live = [LiveSample::of(&sample)];
+        self.live
+            .add(self.now, &self.fleet, (node_id, stream), &live);
         if let Some(evidence) = &mut self.evidence {
-            let live = LiveSample::of(&sample);
-            evidence.add((node_id, stream), (&live, served), self.now);
+            let reported = ReportedSample {
+                node_id,
+                stream,
+                sample: &live[0],
+                generation,
+            };
+            evidence.add(&self.state, reported, self.now);
         }
         self.apply(Command::RecordStatistics {
             node_id,
@@ -167,16 +184,20 @@ impl<'s> Cluster<'s> {
             self.judgement = None;
         }
         if rollout.is_judged() {
-            let begin = || Evidence::begin(&rollout, START_MS);
+            let begin = || Evidence::begin(&self.state, &rollout, START_MS);
             let evidence = self.evidence.get_or_insert_with(begin);
-            evidence.admit(&rollout, self.now);
+            evidence.admit(&self.state, &rollout, self.now);
             if evidence.advance(&self.state, self.now) {
-                self.judgement = Some(evidence.judge(&self.state, &rollout, &Default::default()));
+                let live = self.live.steps_of(&self.fleet);
+                self.history.update(&self.state, &rollout, Some(&live));
+                let judgement = evidence.judge(&self.state, &rollout, &self.history, &self.impact);
+                self.judgement = Some(judgement);
             }
         }
         let seen = Seen {
             prepared: &rollout.members().map(|it| (it.id, None)).collect(),
             judgement: self.judgement.as_ref(),
+            checks: &BTreeMap::new(),
             leading_since_ms: START_MS,
         };
         let Some(step) = next_step(&rollout, &self.state, &seen, self.now) else {
@@ -190,6 +211,27 @@ impl<'s> Cluster<'s> {
         });
         true
     }
+}
+
+/// What a manager would read from the two documents. Half of the harmless changes touch an endpoint's backends, half its validator.
+fn impact(scenario: &Scenario) -> Impact {
+    let mut random = Random::new(scenario.seed, 4);
+    let endpoints = scenario.endpoints.iter().enumerate();
+    let impacts = endpoints.map(|(index, endpoint)| {
+        let fault = (scenario.fault).filter(|it| it.endpoint.is_none_or(|it| it == index));
+        let is_opened = fault.map(|it| it.kind == FaultKind::LostValidator);
+        let impact = EndpointImpact {
+            is_changed: endpoint.is_changed,
+            access_changed: endpoint.is_changed && (random.chance(0.5) || is_opened == Some(true)),
+            backends_changed: endpoint.is_changed
+                && (random.chance(0.5) || is_opened == Some(false)),
+            has_cache: endpoint.cache.is_some(),
+            backends: vec![endpoint.path.clone()],
+            ..EndpointImpact::default()
+        };
+        ((endpoint.path.clone(), "GET".into()), impact)
+    });
+    Impact(impacts.collect())
 }
 
 fn bootstrap() -> [Command; 3] {

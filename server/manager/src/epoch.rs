@@ -4,9 +4,9 @@
 use std::sync::{Mutex, PoisonError};
 
 use krakend_api as api;
-use krakend_domain::{ClusterState, NodeId};
+use krakend_domain::{ClusterState, NodeId, plural};
 use krakend_gossip::Gossip;
-use krakend_proto::node::Acknowledgement;
+use krakend_proto::node::{Acknowledgement, Hello};
 use krakend_raft::GroupHandle;
 
 use crate::clock;
@@ -86,4 +86,29 @@ pub fn alarm(
         since: clock::rfc3339(state.meta().time_ms),
         fleet: None,
     })
+}
+
+/// A node takes leases from another group only if that has a newer epoch. After the same backup was restored twice, or the managers
+/// lost their data, this group has not.
+pub fn foreign_epoch(state: &ClusterState, hello: &Hello) -> Option<u64> {
+    let theirs: uuid::Uuid = hello.lease_group_id.parse().ok()?;
+    let meta = state.meta();
+    (Some(theirs) != meta.group_id && hello.lease_epoch >= meta.epoch).then_some(hello.lease_epoch)
+}
+
+/// The text of an alarm about the connected nodes that reject this group's leases. `foreign_epoch_of` reads a node's session.
+pub fn foreign_nodes(
+    state: &ClusterState,
+    foreign_epoch_of: impl Fn(NodeId) -> Option<u64>,
+) -> Option<String> {
+    let nodes = state.nodes();
+    let foreign: Vec<_> = nodes
+        .filter_map(|it| Some((foreign_epoch_of(it.id)?, &it.name)))
+        .collect();
+    let (epoch, name) = foreign.iter().max()?;
+    Some(format!(
+        "{}, such as {name}, belong to an earlier group with epoch {epoch} and reject this group's leases, so they will stop taking versions: replace them, or run `snapshot save`, then {}",
+        plural(foreign.len(), "node"),
+        advice(*epoch)
+    ))
 }

@@ -14,6 +14,7 @@ mod diff;
 mod dns;
 mod epoch;
 pub mod exit;
+mod external_check;
 mod gossip;
 mod headroom;
 mod http;

@@ -3,6 +3,7 @@
 pub mod download;
 mod local;
 mod prepare;
+mod retry;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -48,6 +49,7 @@ pub struct Applier {
     fleet_is_empty: watch::Sender<bool>,
     /// Why the engine of the newest order is not followed, as it was told.
     unfollowed: Mutex<Option<String>>,
+    incomplete: Mutex<Option<retry::Incomplete>>,
 }
 
 /// The document that serves.
@@ -103,6 +105,7 @@ impl Applier {
             turn: AtomicU64::new(0),
             fleet_is_empty: watch::Sender::new(false),
             unfollowed: Mutex::new(None),
+            incomplete: Mutex::new(None),
         })
     }
 
@@ -136,6 +139,7 @@ impl Applier {
             }
             Err(error) => {
                 tracing::error!("cannot start the last good version {number}: {error}");
+                self.note_failure(number, &published);
                 false
             }
         }
@@ -204,8 +208,13 @@ impl Applier {
                 let _ = tokio::time::timeout(RETRY, tasks.changed()).await;
                 continue;
             }
-            if tasks.changed().await.is_err() {
-                return;
+            tokio::select! {
+                changed = tasks.changed() => if changed.is_err() { return },
+                () = self.inputs_arrived() => {
+                    if tasks.borrow().is_none() {
+                        self.serve_last_good().await;
+                    }
+                }
             }
         }
     }
@@ -319,6 +328,7 @@ impl Applier {
             Err(error) => return Err(Obstacle::Gateway(error)),
         };
         self.refuse(order, wanted, refusal);
+        self.note_failure(number, &document);
         Ok(())
     }
 

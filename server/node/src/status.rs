@@ -127,7 +127,9 @@ impl StatusBoard {
         let refusal = self
             .applier
             .last_answer()
-            .filter(|answer| !answer.refusal.is_empty());
+            .filter(|answer| !answer.refusal.is_empty())
+            .map(|answer| (answer.number, answer.refusal))
+            .or_else(|| self.applier.missing_input());
         json!({
             "node_id": status.node.as_ref().map(|(id, _)| id.to_string()),
             "name": self.settings.name,
@@ -147,8 +149,8 @@ impl StatusBoard {
                 "epoch": good.epoch, "generation": good.generation, "number": good.number,
                 "digest": good.digest.to_string(), "rendered_digest": good.rendered.to_string(),
             })),
-            "refusal": refusal.map(|answer| json!({
-                "number": answer.number, "text": answer.refusal,
+            "refusal": refusal.map(|(number, text)| json!({
+                "number": number, "text": text,
             })),
             "mode": self.mode(&lease),
             "limits": {
@@ -220,7 +222,13 @@ impl StatusBoard {
         match status["applied"]["number"].as_u64() {
             Some(number) => line.push_str(&format!("; serving version {number}")),
             None if self.runtime.is_ready() => line.push_str("; serving the local configuration"),
-            None => line.push_str("; no configuration yet"),
+            None => match status["refusal"]["text"].as_str() {
+                Some(text) => {
+                    let (number, cause) = (&status["refusal"]["number"], text.replace('\n', "; "));
+                    line.push_str(&format!("; cannot serve version {number}: {cause}"));
+                }
+                None => line.push_str("; no configuration yet"),
+            },
         }
         if self.runtime.is_draining() {
             line.push_str("; draining: no new traffic");

@@ -45,6 +45,9 @@ pub struct Store {
     /// When the next one is due, on the manager's clock.
     pub beat_ms: RwSignal<i64>,
     pub ask: RwSignal<Option<Ask>>,
+    /// The question's check boxes, each a value and its label, and the values that are ticked.
+    pub choices: RwSignal<Vec<(String, String)>>,
+    pub ticked: RwSignal<Vec<String>>,
     pub toast: RwSignal<Option<Toast>>,
     /// Name of the manager that is asked whether it is there.
     pub trying: RwSignal<Option<String>>,
@@ -93,6 +96,8 @@ impl Store {
             beat_ms: RwSignal::default(),
             beat: RwSignal::new(0),
             ask: RwSignal::new(None),
+            choices: RwSignal::default(),
+            ticked: RwSignal::default(),
             toast: RwSignal::new(None),
             trying: RwSignal::new(None),
             elsewhere: RwSignal::new(None),

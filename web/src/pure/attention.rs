@@ -361,6 +361,7 @@ mod tests {
         let listed = |status: &GroupStatus, phase| {
             let mut rollout = summary(phase);
             rollout.reason = Some(RolloutReason {
+                expect: None,
                 kind: "errors".to_owned(),
                 message: String::new(),
                 node: None,

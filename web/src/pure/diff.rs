@@ -31,7 +31,7 @@ enum Line<'a> {
 /// Rows of a unified diff that has every line of both documents.
 #[must_use]
 pub fn rows(unified: &str) -> Vec<Row> {
-    let lines: Vec<Line<'_>> = unified.lines().filter_map(line).collect();
+    let lines: Vec<Line<'_>> = without_header(unified).filter_map(line).collect();
     let (mut out, mut left, mut right) = (Vec::new(), 0usize, 0usize);
     let mut at = 0;
     while at < lines.len() {
@@ -54,12 +54,14 @@ pub fn rows(unified: &str) -> Vec<Row> {
     fold(out)
 }
 
+/// Only the first lines are a header: a removed Lua comment begins with `---` too.
+fn without_header(unified: &str) -> impl Iterator<Item = &str> {
+    let lines = unified.lines();
+    lines.skip_while(|it| it.starts_with("---") || it.starts_with("+++"))
+}
+
 fn line(text: &str) -> Option<Line<'_>> {
-    if text.starts_with("---")
-        || text.starts_with("+++")
-        || text.starts_with("@@")
-        || text.starts_with('\\')
-    {
+    if text.starts_with("@@") || text.starts_with('\\') {
         return None;
     }
     Some(match text.split_at_checked(1) {

@@ -159,6 +159,8 @@ mod tests {
 
     fn answer(policy: Option<RolloutPolicy>, preview: Option<RolloutPreview>) -> Value {
         let answer = FleetPolicy {
+            judge: None,
+            checks: Vec::new(),
             fleet: "default".to_owned(),
             policy,
             freeze: None,

@@ -67,6 +67,8 @@ mod tests {
             details: Vec::new(),
         };
         let mut diff = ConfigurationDiff {
+            files: Vec::new(),
+            declarable: Vec::new(),
             fleet: "default".to_owned(),
             from: 1,
             to: 2,

@@ -227,6 +227,9 @@ pub(crate) mod tests {
     /// From v1 to v2, on one node of three.
     pub(crate) fn summary(phase: RolloutPhase) -> RolloutSummary {
         RolloutSummary {
+            blocking_nodes: Vec::new(),
+            not_judged: false,
+            notes: Vec::new(),
             unconfirmed_nodes: Vec::new(),
             id: 1,
             fleet: "default".to_owned(),

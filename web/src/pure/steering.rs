@@ -37,7 +37,7 @@ pub fn offer(rollout: &RolloutSummary, action: RolloutAction) -> Offer {
         RolloutAction::Approve => {
             let rest = match rollout.phase {
                 RolloutPhase::AwaitingApproval => "You can still pause or abort it.",
-                _ => "This step has not had enough requests to be judged.",
+                _ => "This step could not be judged.",
             };
             let asked = (goes_on, rest.to_owned());
             ("approve", "Approve", "Approved", Some(asked))
@@ -89,6 +89,7 @@ mod tests {
         let question = |kind: &str| {
             let mut rollout = summary(RolloutPhase::Paused);
             rollout.reason = Some(RolloutReason {
+                expect: None,
                 kind: kind.to_owned(),
                 message: "4.1 % fail".to_owned(),
                 node: None,

@@ -183,8 +183,11 @@ impl Plan {
         let until = self.verifying_until.as_deref().and_then(clock::parse);
         let left = until.map(|until| until - now_ms).filter(|ms| *ms >= 1_000);
         let most = self.rules.max_unavailable;
+        let is_quiet = batch.comparison.as_ref().is_some_and(|it| it.quiet);
+        let is_watched = at > 0 && at + 1 == self.batches.len();
         let word = match (phase, left) {
-            _ if batch.passed && batch.comparison.is_some() => "verified",
+            _ if batch.passed && is_quiet && !is_watched => "not judged",
+            _ if batch.passed && batch.comparison.is_some() && !is_quiet => "verified",
             _ if batch.passed && batch.nodes.iter().any(|n| n.step == RolloutStep::Applied) => {
                 "done"
             }
@@ -232,7 +235,7 @@ impl Plan {
         let span = clock::parse(&it.until).zip(clock::parse(&it.since));
         let span = format::duration(span.map_or(0, |(until, since)| until - since));
         let mut out = vec![line(format!("Verification, {span}"), &it.new, &it.old)];
-        let few = if it.quiet { "too few to judge by" } else { "" };
+        let few = if it.quiet { "not judged" } else { "" };
         let requests = format::count(it.new.requests, "request");
         out[0]
             .figures

@@ -155,6 +155,8 @@ fn told(record: &AuditRecord) -> String {
         "restart-gateway" => "restarted the gateway of",
         "invite-manager" => "invited a manager with",
         "set-policy" => "set the rollout policy of",
+        "set-check" => "set the external check",
+        "remove-check" => "removed the external check",
         "freeze-fleet" => "froze fleet",
         "unfreeze-fleet" => "unfroze fleet",
         "restart-fleet" => "restarted the gateways of",

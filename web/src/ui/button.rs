@@ -70,5 +70,12 @@ pub fn act(store: Store, act: &Act) {
 
 /// Asks before it is done.
 pub fn ask(store: Store, question: Ask) {
+    ask_with(store, question, Vec::new());
+}
+
+/// The same with check boxes, each a value and its label. None is ticked at first; the action reads `store.ticked`.
+pub fn ask_with(store: Store, question: Ask, choices: Vec<(String, String)>) {
+    store.choices.set(choices);
+    store.ticked.set(Vec::new());
     store.ask.set(Some(question));
 }

@@ -105,6 +105,10 @@ fn Question(store: Store, ask: Ask, open: RwSignal<bool>) -> impl IntoView {
         .into_iter()
         .map(|(bold, rest)| view! { <p><strong>{bold}</strong> " " {rest}</p> })
         .collect_view();
+    let choices = store.choices.get_untracked().into_iter();
+    let choices: Vec<_> = choices
+        .map(|(value, label)| choice(store, value, label))
+        .collect();
     let (danger, busy_text) = (ask.danger.clone(), format!("{}\u{2026}", ask.danger));
     let class = if ask.dangerous {
         "button danger filled"
@@ -117,6 +121,7 @@ fn Question(store: Store, ask: Ask, open: RwSignal<bool>) -> impl IntoView {
             <MarkIcon mark=if ask.dangerous { Mark::Unreachable } else { Mark::Leader } />
             <h2>{ask.title}</h2>
             {lines}
+            {choices}
             {must_type.map(|name| view! {
                 <label for="confirm-name">"Type " <code>{name}</code> " to confirm"</label>
                 <div class="field">
@@ -134,4 +139,14 @@ fn Question(store: Store, ask: Ask, open: RwSignal<bool>) -> impl IntoView {
             </div>
         </div>
     }
+}
+
+fn choice(store: Store, value: String, label: String) -> AnyView {
+    let toggle = move |event: web_sys::Event| {
+        store.ticked.update(|ticked| {
+            ticked.retain(|it| *it != value);
+            ticked.extend(event_target_checked(&event).then(|| value.clone()));
+        });
+    };
+    view! { <label class="check choice" on:change=toggle><input type="checkbox" data-testid="choice" /> {label}</label> }.into_any()
 }

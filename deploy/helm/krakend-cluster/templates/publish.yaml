@@ -36,7 +36,7 @@ metadata:
 spec:
   template: {{- $first | nindent 4 }}
 {{- $rollout := $values.rollout }}
-{{- $args := list "--if-changed" "--wait" "--yes" "--message=From Helm"
+{{- $args := list "--if-changed" "--wait" "--message=From Helm"
   (printf "--canary=%v" $rollout.canary)
   (printf "--batches=%v" $rollout.batches)
   (printf "--verify=%s" $rollout.verify)

@@ -115,3 +115,37 @@ async fn an_unusable_licence_file_is_an_alarm_until_it_is_corrected() -> Result<
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_job_replaces_a_version_that_no_pod_can_serve() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let pod = cluster.pod("pod", &[])?;
+    cluster
+        .publish("${MISSING}", "--variables --if-empty --wait", 3)
+        .await?;
+    cluster.publish("good", "--if-empty --wait", 0).await?;
+    pod.comes_to_serve("good").await?;
+    let output = cluster.publish("later", "--if-empty", 0).await?;
+    ensure!(output.contains("already has v2"), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_of_a_group_that_lost_its_data_are_an_alarm() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let pod = cluster.pod("pod", &[])?;
+    cluster.publish("one", "--wait", 0).await?;
+    pod.comes_to_serve("one").await?;
+    cluster.group.kill(0).await?;
+    std::fs::remove_dir_all(cluster.group.managers[0].data_dir())?;
+    cluster.group.restart(0)?;
+    until("the alarm names the pod", LIMIT, || async {
+        let status = cluster.get("/v1/status").await?.to_string();
+        Ok(if status.contains("foreign-nodes") {
+            Seen::Yes(())
+        } else {
+            Seen::No(status)
+        })
+    })
+    .await
+}

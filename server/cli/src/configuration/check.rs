@@ -32,11 +32,15 @@ impl CheckRequest<'_> {
             ""
         };
         let summary = matches!(output, Output::Table);
+        let declared = super::expectations::of_directory(file)?;
+        let expect =
+            (!declared.is_empty()).then(|| format!("&expect={}", encode(&declared.join(","))));
         let ask = Ask {
             method: Method::POST,
             path: format!(
-                "/v1/fleets/{}/check?summary={summary}{allow}",
-                encode(fleet)
+                "/v1/fleets/{}/check?summary={summary}{allow}{}",
+                encode(fleet),
+                expect.unwrap_or_default()
             ),
             headers: vec![("content-type", "application/json".into())],
             body,

@@ -20,7 +20,7 @@ const PAGE_SIZE: usize = 1_000;
 /// When to publish.
 #[derive(Clone, Copy, clap::Args)]
 pub struct Condition {
-    /// Publish only if the fleet has no version. Waits up to 5 minutes for managers, fleet and token
+    /// Publish only if the fleet has no version, or only ones that every node refused. Waits up to 5 minutes for managers, fleet and token
     #[arg(long, conflicts_with_all = ["if_changed", "parent"])]
     pub if_empty: bool,
     /// Publish only if the content differs from the last version that this token published, so that a repeated job undoes nobody's
@@ -62,7 +62,15 @@ impl Condition {
         document: &[u8],
     ) -> anyhow::Result<Option<api::VersionSummary>> {
         if self.if_empty {
-            return super::newest(client, fleet).await;
+            // A first version that no node accepts leaves the fleet without a ready node, so only such a job can replace it.
+            let path = format!("/v1/fleets/{}/versions?limit={PAGE_SIZE}", encode(fleet));
+            let mut versions = client.get::<api::VersionList>(&path).await?.versions;
+            let is_refused =
+                |it: &api::VersionSummary| it.status == Some(api::VersionStatus::Refused);
+            if versions.iter().all(is_refused) {
+                versions.clear();
+            }
+            return Ok(versions.into_iter().next());
         }
         if !self.if_changed {
             return Ok(None);

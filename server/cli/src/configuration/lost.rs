@@ -159,6 +159,8 @@ mod tests {
                 change(api::ChangeKind::Removed, "/orders"),
             ],
             unified: String::new(),
+            files: Vec::new(),
+            declarable: Vec::new(),
         };
         let rows = ["/kept", "/orders"].map(|path| api::EndpointTotals {
             endpoint: path.into(),

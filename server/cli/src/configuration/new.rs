@@ -6,7 +6,7 @@ use krakend_api as api;
 use krakend_log::tell;
 
 use super::{
-    lost,
+    expectations, lost,
     publish::{self, After, Told},
     source::{FileCheck, Reading},
 };
@@ -16,7 +16,6 @@ use crate::{
     nodes,
     output::{Ended, SUPERSEDED},
     rollout::Start,
-    tables::plural,
 };
 
 const CONFIRMED: &str = "confirm_removals=true";
@@ -74,11 +73,14 @@ pub struct Adopt {
 
 impl Publish {
     pub async fn run(
-        self,
+        mut self,
         client: &ApiClient,
         output: Output,
         check_files: FileCheck,
     ) -> anyhow::Result<()> {
+        self.start
+            .expect
+            .extend(expectations::of_directory(&self.file)?);
         let fleet = self.fleet.as_str();
         self.condition.await_fleet(client, fleet, output).await?;
         let source = self
@@ -115,7 +117,15 @@ impl Publish {
             }
             after.wait_for(client, fleet, version.number, output).await
         };
-        if let Some(version) = condition.existing(client, fleet, &source.document).await? {
+        // Read first, so that of several racing jobs only one publishes.
+        let first_parent = if condition.if_empty {
+            Some(lost::newest_digest(client, fleet).await?)
+        } else {
+            None
+        };
+        if let Some(version) = condition.existing(client, fleet, &source.document).await?
+            && !declares_more(client, fleet, &version, &self.start.expect).await
+        {
             return report_existing(version).await;
         }
         source.check_files(check_files)?;
@@ -126,10 +136,7 @@ impl Publish {
                 .then(|| ALLOW_WARNINGS.to_owned()),
         );
         parameters.extend(condition.query_parameter());
-        let (mut parent, mut confirmed) = (self.parent, self.yes);
-        if self.condition.if_empty {
-            parent = Some("0".into());
-        }
+        let (mut parent, mut confirmed) = (first_parent.or(self.parent), self.yes);
         if output == Output::Table {
             // Whoever thinks about the question must not undo what comes meanwhile.
             if parent.is_none() {
@@ -208,18 +215,43 @@ fn warning(
         let is_ignored = start.names_a_rule();
         return is_ignored.then(|| format!("v{} goes to all nodes at once{why}", published.number));
     }
-    let removed = told.diff.as_ref()?.endpoints_removed;
-    let judged = match told.staged.as_ref()?.rules.has_canary {
-        true => "canary",
-        false => "rollout",
+    let (diff, staged) = (told.diff.as_ref()?, told.staged.as_ref()?);
+    let mut declared = start.expect.clone();
+    let stale = expectations::unmatched(diff, &declared).join(", ");
+    let stale = (!stale.is_empty()).then(|| {
+        format!("this version has no change that matches {stale}: correct or remove that, or it will excuse a later mistake")
+    });
+    declared.extend(confirmed.then(|| "removed".to_owned()));
+    let undeclared = expectations::undeclared(diff, &declared);
+    let warnings: Vec<_> = stale.into_iter().chain(undeclared).collect();
+    (staged.rules.verify_s > 0 && !warnings.is_empty()).then(|| warnings.join("\nwarning: "))
+}
+
+/// Whether a job's content failed on a finding, and the job now declares something that it did not then.
+async fn declares_more(
+    client: &ApiClient,
+    fleet: &str,
+    version: &api::VersionSummary,
+    declared: &[String],
+) -> bool {
+    let has_failed = matches!(
+        version.rollout_phase,
+        Some(api::RolloutPhase::RolledBack | api::RolloutPhase::Halted)
+    );
+    if !has_failed || declared.is_empty() {
+        return false;
+    }
+    let Ok(latest) = crate::rollout::find(client, fleet, None).await else {
+        return false;
     };
-    let them = if removed == 1 { "it" } else { "them" };
-    (removed > 0 && !confirmed).then(|| {
-        format!(
-            "the removal of {} is not confirmed, so requests for {them} will fail the {judged}; --yes confirms it",
-            plural(removed, "endpoint")
-        )
-    })
+    let is_aborted = (latest.summary.reason.as_ref()).is_some_and(|it| it.kind == "aborted");
+    let is_new = |it: &String| {
+        !latest
+            .expected
+            .iter()
+            .any(|known| expectations::covers(it, known) && expectations::covers(known, it))
+    };
+    latest.summary.version == version.number && !is_aborted && declared.iter().any(is_new)
 }
 
 #[cfg(test)]
@@ -284,7 +316,8 @@ mod tests {
     fn a_publisher_is_warned_of_unconfirmed_removals_and_of_flags_without_effect() {
         let diff = json!({
             "fleet": "edge", "from": 1, "to": 2, "endpoints_added": 0, "endpoints_changed": 0,
-            "endpoints_removed": 2, "changes": [], "unified": "",
+            "endpoints_removed": 1, "changes": [], "unified": "",
+            "declarable": [{"expect": "removed:GET /old", "description": "GET /old is removed"}],
         });
         let told = Told {
             staged: Some(made::staged(api::RolloutPhase::Pending)),
@@ -298,7 +331,11 @@ mod tests {
             )
         };
         let removal = warned(published(2, Some(7)), "", false).expect("a warning");
-        assert!(removal.ends_with("them will fail the canary; --yes confirms it"));
+        assert!(removal.ends_with("is removed: --expect 'removed:GET /old'"));
+        assert_eq!(
+            warned(published(2, Some(7)), "--expect removed:/old", false),
+            None
+        );
         assert_eq!(warned(published(2, Some(7)), "", true), None);
         assert_eq!(warned(published(2, None), "", false), None);
         let first = warned(published(1, None), "--canary 1", false).expect("a warning");

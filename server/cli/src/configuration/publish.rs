@@ -284,6 +284,8 @@ mod tests {
             endpoints_removed: 0,
             changes,
             unified: String::new(),
+            files: Vec::new(),
+            declarable: Vec::new(),
         };
         let text = in_short(&diff);
         let lines: Vec<_> = text.lines().collect();

@@ -101,7 +101,28 @@ impl Source {
 
     /// Stores the files, which comes before their version.
     pub async fn store(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-        for (sha256, content) in &self.contents {
+        self.store_where(client, fleet, &|_| true).await
+    }
+
+    /// Stores the files whose lines a diff shows. The manager drops them after an hour, unless a version names them.
+    pub async fn store_reviewable(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+        let manifest = Manifest::of(&self.document)
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        let files =
+            manifest.reviewable(&serde_json::from_slice(&self.document).unwrap_or_default());
+        let is_reviewable = |sha256: &str| files.iter().any(|it| it.1.sha256 == sha256);
+        self.store_where(client, fleet, &is_reviewable).await
+    }
+
+    async fn store_where(
+        &self,
+        client: &ApiClient,
+        fleet: &str,
+        is_wanted: &(dyn Fn(&str) -> bool + Sync),
+    ) -> anyhow::Result<()> {
+        for (sha256, content) in self.contents.iter().filter(|it| is_wanted(it.0)) {
             let ask = Ask {
                 method: Method::PUT,
                 path: format!("/v1/fleets/{}/files/{sha256}", encode(fleet)),
@@ -426,7 +447,7 @@ fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, Fil
         .filter(|it| it.to_ascii_lowercase().ends_with(".json"))
         .map(|name| {
             let text = text_of(&dir.join(&name))?;
-            Spec::read(text.as_bytes())
+            Spec::read_strictly(text.as_bytes())
                 .map_err(|why| anyhow!("{}: {why}", dir.join(&name).display()))?;
             Ok((name, source.add(text.into_bytes())))
         });

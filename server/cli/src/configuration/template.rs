@@ -1,5 +1,6 @@
 //! Turns a flexible configuration into a version: a document, and every file that rendering it may read.
 
+mod detection;
 mod gaps;
 mod layout;
 mod scripts;
@@ -12,14 +13,15 @@ use anyhow::Context;
 use krakend_api as api;
 use krakend_bundle::files::{FileSource, PublishedDirectory, join, stored_name};
 use krakend_bundle::{
-    Flexible, FlexibleError, Layout, NodeRendering, Preview, PreviewError, Previewer,
-    TemplateRecord, has_secret, preview_digest,
+    Flexible, FlexibleError, NodeRendering, Preview, PreviewError, Previewer, TemplateRecord,
+    has_secret, preview_digest,
 };
-use krakend_document::Format;
 
 use super::source::listed;
 use crate::{client::ApiClient, nodes};
 
+use detection::{is_certainly_template, reads_variables};
+pub use detection::{is_single_template, may_be_template};
 pub use layout::recorded_layout;
 pub use scripts::{possible_paths, selectable_paths};
 
@@ -54,38 +56,6 @@ pub struct RenderedTemplate {
     pub selectable_paths: BTreeSet<String>,
     /// For the publisher to read.
     pub notes: Vec<String>,
-}
-
-fn reads_variables(text: &str) -> bool {
-    let mut actions = text.split("{{").skip(1);
-    actions.any(|action| action.trim_start_matches(['-', ' ']).starts_with("env "))
-}
-
-/// Whether the file can only be a template.
-fn is_certainly_template(main: &str, text: &str) -> bool {
-    main.ends_with(".tmpl") || (text.contains("{{") && Format::of_path(main).parse(text).is_err())
-}
-
-/// Whether a file that is published without its directory is rendered as a template. Nodes can render a valid document
-/// themselves, unless its conversion to JSON escapes the quotes in its actions.
-pub fn is_single_template(main: &str, text: &str) -> bool {
-    let is_converted = Format::of_path(main) != Format::Json;
-    let mut actions = text
-        .split("{{")
-        .skip(1)
-        .filter_map(|it| it.split_once("}}"));
-    let has_quotes = actions.any(|(action, _)| action.contains('"'));
-    let has_sign = Layout::is_enabled() || reads_variables(text);
-    is_certainly_template(main, text) || (is_converted && has_quotes && has_sign)
-}
-
-/// A valid document may hold `{{` for other reasons, such as Lua tables, so it takes another sign.
-pub fn may_be_template(main: &str, text: &str, dir: &Path) -> bool {
-    let has_sign = Layout::is_enabled()
-        || Layout::from_environment("") != Layout::default()
-        || layout::has_usual_directories(dir)
-        || reads_variables(text);
-    is_certainly_template(main, text) || (text.contains("{{") && has_sign)
 }
 
 impl TemplateRequest<'_> {
@@ -254,7 +224,7 @@ impl TemplateRequest<'_> {
             )
         }));
         notes.push(format!(
-            "{} is a template; findings name lines of its result",
+            "{} is a template; findings name lines of its result, which `krakend-node check` writes to FC_OUT",
             self.main
         ));
         notes

@@ -173,13 +173,29 @@ fn is_final(error: &anyhow::Error) -> bool {
 /// While no node is up nothing is proved, and one may come back.
 fn is_decided(rollout: &api::Rollout) -> bool {
     let progress = &rollout.progress;
-    progress.refused > 0 || (progress.pending == 0 && progress.total > 0)
+    let has_nodes = progress.total > 0 || !rollout.sent_without_seat.is_empty();
+    progress.refused > 0 || (progress.pending == 0 && has_nodes)
 }
 
 fn line(rollout: &api::Rollout) -> String {
     let progress = &rollout.progress;
     let nodes = plural(progress.total, "node");
-    format!("v{} on {} of {nodes}", rollout.version, progress.applied)
+    let line = format!("v{} on {} of {nodes}", rollout.version, progress.applied);
+    match (
+        rollout.sent_without_seat.len(),
+        rollout.waiting_for_seat.len(),
+    ) {
+        _ if progress.total > 0 => line,
+        (0, 0) => line,
+        (0, _) => {
+            format!("{line}: its nodes have no seat, and need a larger licence to get new versions")
+        }
+        (sent, _) => format!(
+            "v{} was sent to {} without a seat; later versions need a larger licence",
+            rollout.version,
+            plural(sent as u32, "node")
+        ),
+    }
 }
 
 /// The last line, or the end that a program tells by its exit code.
@@ -200,7 +216,7 @@ fn verdict(rollout: &api::Rollout, limit: Duration) -> anyhow::Result<String> {
     if is_decided(rollout) {
         return Ok(line);
     }
-    if rollout.progress.total == 0 {
+    if rollout.progress.total == 0 && rollout.waiting_for_seat.is_empty() {
         let (number, fleet) = (rollout.version, &rollout.fleet);
         let text = format!(
             "no node of fleet {fleet} came up within {} s, so v{number} is untested: see `krakend-cluster-manager nodes --fleet {fleet}`",
@@ -239,6 +255,7 @@ mod tests {
             nodes: Vec::new(),
             staged: None,
             waiting_for_seat: Vec::new(),
+            sent_without_seat: Vec::new(),
         };
         let limit = Duration::from_secs(30);
         let nobody = verdict(&rollout(0, 0), limit).expect_err("nobody has it");
@@ -246,6 +263,15 @@ mod tests {
         assert!(
             nobody.to_string().contains("no node of fleet shop"),
             "{nobody}"
+        );
+        let seatless = api::Rollout {
+            sent_without_seat: vec!["pod".into()],
+            ..rollout(0, 0)
+        };
+        assert!(
+            verdict(&seatless, limit)
+                .expect("sent")
+                .contains("without a seat")
         );
         assert_eq!(
             verdict(&rollout(2, 2), limit).expect("done"),

@@ -12,7 +12,8 @@ pub const HEADING: &str = "Rollout";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct PolicyFlags {
-    /// Nodes that go first: a number (1), a share (5%), one for each value of a label (each:zone), or 0 for none
+    /// Nodes that go first: a number (1), a share (5%), one for each value of a label (each:zone), chosen ones (name:gw1,gw2 or
+    /// label:track=canary), or 0 for none
     #[arg(long, value_name = "NODES", help_heading = HEADING)]
     canary: Option<String>,
     /// After the canary: how many nodes have the change after each batch (10%,50%, then the rest), the size of every batch
@@ -35,7 +36,7 @@ pub struct PolicyFlags {
     /// How long a node may take to prepare, and to switch, for example 2m
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     node_deadline: Option<u64>,
-    /// What to do when there are too few requests to judge by
+    /// What to do when a window cannot be judged, for lack of requests or of a baseline
     #[arg(long, value_name = "ACTION", help_heading = HEADING)]
     when_quiet: Option<WhenQuiet>,
 }

@@ -126,7 +126,7 @@ pub async fn follow(
 fn until(staged: &api::StagedRollout) -> Option<String> {
     let is_running = !words::waits_for_traffic(&staged.summary);
     let until: jiff::Timestamp = staged.verifying_until.as_ref()?.parse().ok()?;
-    (staged.summary.phase == Phase::Verifying && is_running)
+    (staged.summary.phase == Phase::Verifying && is_running && until > jiff::Timestamp::now())
         .then(|| format!(", until {}", until.strftime(CLOCK)))
 }
 
@@ -137,7 +137,7 @@ fn has_ended(phase: Phase) -> bool {
 
 /// The last words, or the end that a program tells by its exit code.
 pub fn verdict(rollout: &api::RolloutSummary, patience: Patience) -> anyhow::Result<String> {
-    let text = words::with_advice(words::line(rollout), rollout);
+    let text = words::with_advice(words::with_notes(words::line(rollout), rollout), rollout);
     let (code, then) = match rollout.phase {
         Phase::Complete => return Ok(text + &watched(rollout).unwrap_or_default()),
         Phase::RolledBack | Phase::Halted => {

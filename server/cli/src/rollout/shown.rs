@@ -34,6 +34,11 @@ pub fn whole(staged: &api::StagedRollout) -> String {
         ("Next", words::advice(rollout)),
         ("Started", Some(format!("{at} by {author}"))),
         ("Urgent", staged.urgent.clone()),
+        (
+            "Expects",
+            Some(staged.expected.join(", ")).filter(|it| !it.is_empty()),
+        ),
+        ("Judge", crate::policy::judge_flags::as_typed(&staged.judge)),
         ("Ended", rollout.ended_at.clone()),
         ("Watched", watched.map(|it| format!("until {it}"))),
     ];
@@ -94,11 +99,25 @@ fn batch_state(staged: &api::StagedRollout, at: usize) -> Cell {
         }
         _ if !is_at_work && went_back => "passed, then rolled back".into(),
         (Phase::Verifying, Some(until)) if is_at_work => format!("verifying until {until}").into(),
-        (Phase::Complete, _) => Cell::painted("passed", Some(Paint::Good)),
+        (Phase::Complete, _) if is_at_work && at > 0 => "complete".into(),
+        (Phase::Complete, _) => passed(staged, at),
         _ if is_at_work => Cell::painted(words::phase(phase), words::paint(phase)),
-        _ if staged.batches[at].passed => Cell::painted("passed", Some(Paint::Good)),
+        _ if staged.batches[at].passed => passed(staged, at),
         _ if phase.is_over() || phase == Phase::RollingBack => "not begun".into(),
         _ => "waiting".into(),
+    }
+}
+
+fn passed(staged: &api::StagedRollout, at: usize) -> Cell {
+    let is_quiet = staged.batches[at]
+        .comparison
+        .as_ref()
+        .is_some_and(|it| it.quiet);
+    let is_watched = staged.summary.phase == Phase::Complete && at == staged.batch as usize;
+    if staged.summary.not_judged || (is_quiet && !is_watched) {
+        Cell::painted("not judged", Some(Paint::Warning))
+    } else {
+        Cell::painted("passed", Some(Paint::Good))
     }
 }
 
@@ -155,7 +174,7 @@ pub fn compared(staged: &api::StagedRollout) -> Option<String> {
     let mut newest_first = staged.batches.iter().rev();
     let found = newest_first.find_map(|it| it.comparison.as_ref())?;
     let (against, old) = match found.against_before {
-        true => ("the fleet before the rollout", "before"),
+        true => ("the same nodes before their switch", "before"),
         false => ("old", "old"),
     };
     let mut table = Table::new(&[
@@ -168,21 +187,29 @@ pub fn compared(staged: &api::StagedRollout) -> Option<String> {
         "p99 ms",
     ]);
     let endpoints = found.endpoints.iter().take(MAX_COMPARED);
-    let endpoints =
-        endpoints.map(|it| (format!("{} {}", it.method, it.endpoint), &it.new, &it.old));
-    let all = ("(all)".to_owned(), &found.new, &found.old);
-    for (name, new_side, old_side) in std::iter::once(all).chain(endpoints) {
+    let endpoints = endpoints.map(|it| {
+        (
+            format!("{} {}", it.method, it.endpoint),
+            &it.new,
+            &it.old,
+            &it.before,
+        )
+    });
+    let all = ("(all)".to_owned(), &found.new, &found.old, &found.before);
+    for (name, new_side, old_side, before) in std::iter::once(all).chain(endpoints) {
         table.add_row(side(name, "new", new_side));
         table.add_row(side(String::new(), old, old_side));
+        if let Some(before) = before.as_ref().filter(|_| !found.against_before) {
+            table.add_row(side(String::new(), "before", before));
+        }
     }
     let quiet = match found.quiet {
-        true => " (too few requests to judge by)",
+        true => " (not judged: too few requests)",
         false => "",
     };
     let (since, until) = (&found.since, &found.until);
-    Some(format!(
-        "New against {against}, from {since} to {until}{quiet}:\n{table}"
-    ))
+    let text = format!("New against {against}, from {since} to {until}{quiet}:\n{table}");
+    Some(words::with_notes(text, &staged.summary))
 }
 
 fn side(endpoint: String, name: &str, side: &api::ComparedSide) -> [String; 7] {
@@ -240,11 +267,13 @@ mod tests {
             quiet: false,
             new: side(200, 9),
             old: side(400, 0),
+            before: None,
             endpoints: vec![api::ComparedEndpoint {
                 method: "GET".into(),
                 endpoint: "/orders".into(),
                 new: side(10, 9),
                 old: side(20, 0),
+                before: None,
             }],
         };
         let mut staged = made::staged(Phase::RolledBack);

@@ -12,7 +12,7 @@ use crate::{
     client::{ApiClient, Ask},
     commands::encode,
     fleets::{frozen, path},
-    policy::{self, HEADING, PolicyFlags},
+    policy::{self, HEADING, JudgeFlags, PolicyFlags},
 };
 
 /// From this feature level on every manager of the group knows staged rollouts.
@@ -23,6 +23,12 @@ const STAGED_LEVEL: u32 = 11;
 pub struct Start {
     #[command(flatten)]
     policy: PolicyFlags,
+    #[command(flatten)]
+    judge: JudgeFlags,
+    /// A finding that is intended, such as client-errors:/orders for a new token check, rejections-gone:/orders for a raised limit,
+    /// or removed:/old; can be repeated. `config diff` lists the candidates
+    #[arg(long, value_name = "FINDING[:ENDPOINT]", value_delimiter = ',', help_heading = HEADING)]
+    pub expect: Vec<String>,
     /// In an emergency: skip the canary and a freeze, though not the nodes' own check; needs --reason
     #[arg(long, requires = "reason", help_heading = HEADING)]
     now: bool,
@@ -43,8 +49,12 @@ impl Start {
         !self.policy.is_empty()
     }
 
-    fn has_flags(&self) -> bool {
-        self.now || self.names_a_rule()
+    fn instructs_judge(&self) -> bool {
+        !self.judge.is_empty() || !self.expect.is_empty()
+    }
+
+    pub fn has_flags(&self) -> bool {
+        self.now || self.names_a_rule() || self.instructs_judge()
     }
 
     /// Makes sure that the flags will be obeyed, and tells a person of a freeze. Gives the parameters for the query.
@@ -55,6 +65,9 @@ impl Start {
             (false, true) => policy::of(client, fleet).await.ok(),
             (false, false) => None,
         };
+        if let Some(found) = found.as_ref().filter(|_| self.instructs_judge()) {
+            policy::require_judge(found)?;
+        }
         if let Some(freeze) = found.and_then(|it| it.freeze).filter(|_| attended) {
             let frozen = frozen(&freeze);
             tell!("fleet {fleet} is frozen {frozen}\nthat stops pipelines, not you at a terminal");
@@ -64,6 +77,9 @@ impl Start {
 
     fn parameters(&self, attended: bool) -> Vec<String> {
         let mut parameters = self.policy.parameters();
+        parameters.extend(self.judge.parameters());
+        let expected = Some(self.expect.join(",")).filter(|it| !it.is_empty());
+        parameters.extend(expected.map(|it| format!("expect={}", encode(&it))));
         parameters.extend(self.reason.iter().map(|it| format!("now={}", encode(it))));
         parameters.extend(attended.then(|| "attended=true".to_owned()));
         parameters

@@ -4,6 +4,7 @@ use krakend_api::{self as api, RolloutAction as Action, RolloutPhase as Phase};
 
 use crate::{
     fleets::flag,
+    policy::judge_flags::quoted,
     table::Paint,
     tables::{plural, span, word},
 };
@@ -94,6 +95,13 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     let mut offers: Vec<_> = offers.collect();
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
         offers.insert(0, "publish a corrected version".into());
+        let expect = rollout.reason.as_ref().and_then(|it| it.expect.as_deref());
+        if let Some(expect) = expect.filter(|_| can(Action::Retry)) {
+            let (retry, expect) = (command("retry --accept", rollout), quoted(expect));
+            offers.push(format!(
+                "if the finding is intended, use {retry} or publish with --expect {expect}"
+            ));
+        }
     }
     (!offers.is_empty()).then(|| offers.join(", or "))
 }
@@ -101,6 +109,15 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
 /// Whether its window is over, and too few requests came in it.
 pub fn waits_for_traffic(rollout: &api::RolloutSummary) -> bool {
     rollout.phase == Phase::Verifying && rollout.actions.contains(&Action::Approve)
+}
+
+/// The text, and below it the judge's notes.
+pub fn with_notes(text: String, rollout: &api::RolloutSummary) -> String {
+    let notes = rollout
+        .notes
+        .iter()
+        .map(|it| format!("\nnote: {}", it.message));
+    text + &notes.collect::<String>()
 }
 
 /// The text, and below it what to do.
@@ -145,7 +162,7 @@ pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
     let verify = match rules.verify_s {
         0 => "no comparison between batches".into(),
         seconds => format!(
-            "new against old for {} between batches; with too few requests it {quiet}",
+            "new against old and against before, for {} between batches; with too few requests it {quiet}",
             span(seconds)
         ),
     };
@@ -217,6 +234,7 @@ mod tests {
             kind: "errors".into(),
             message: "4 % fail".into(),
             node: None,
+            expect: None,
         });
         assert_eq!(
             with_advice(line(&rollout), &rollout),

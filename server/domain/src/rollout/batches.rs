@@ -47,6 +47,11 @@ pub fn plan_batches(
             line = [firsts, others].concat();
             size
         }
+        selector => {
+            let is_selected = |it: &Member| selector.selects(state, it.id, &it.name);
+            line.sort_by_key(|it| !is_selected(it));
+            line.iter().filter(|it| is_selected(it)).count().max(1)
+        }
     };
     // Somebody must be left to compare it with.
     let size = size.min(total.saturating_sub(1));
@@ -69,7 +74,11 @@ pub fn plan_batches(
     }
 }
 
-fn policy(state: &ClusterState, (fleet, change): (&FleetName, Change), how: &How) -> Policy {
+pub(crate) fn policy(
+    state: &ClusterState,
+    (fleet, change): (&FleetName, Change),
+    how: &How,
+) -> Policy {
     let usual = state.policy(fleet).cloned().unwrap_or_else(|| Policy {
         max_unavailable: (change != Change::Version).then_some(Amount::Nodes(1)),
         ..Policy::default()

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::judge::{Case, ENOUGH, Judgement, judge, sums};
-use super::{Change, Culprit, Rollout};
-use crate::series::{Kind, MINUTE_MS, Packed, SeriesKey, Tier, floor};
-use crate::{ClusterState, LiveSample, Millis, NodeId, NodeState, SampleStream};
+use super::judge::{Case, Judgement, judge, total_requests};
+use super::{Culprit, History, Impact, Rollout};
+use crate::series::Packed;
+use crate::{ClusterState, Event, EventKind, LiveSample, Millis, NodeId, NodeState, SampleStream};
 
-/// Connections and caches are cold after a switch, so these first moments do not count for latency.
-const WARM_UP_MS: u64 = 30_000;
 /// A node whose samples are this far from the leader's clock is not waited for. A sample may take a minute.
-const OFF_MS: u64 = 90_000;
-/// What the fleet is compared with when no old node is left.
-const MINUTES_BEFORE: u64 = 10;
+const MAX_LAG_MS: u64 = 90_000;
+/// Covers the time between a goodbye and the end of a drain, and the offset between clocks.
+const GOODBYE_SLACK_MS: u64 = 60_000;
+/// A window is kept in intervals, so that a burst can be told from a lasting difference. They double in length when they get too many.
+const FIRST_INTERVAL_MS: u64 = 10_000;
+const MAX_INTERVALS: usize = 48;
 
 /// Requests of one side.
 #[derive(Clone, Debug, Default)]
@@ -24,29 +25,57 @@ pub(super) struct Tally {
 
 impl Tally {
     fn add(&mut self, other: &Self) {
-        self.all = self.all.merge(&other.all);
-        if !other.warm.is_empty() {
-            self.warm = self.warm.merge(&other.warm);
+        for (sum, more) in [(&mut self.all, &other.all), (&mut self.warm, &other.warm)] {
+            if sum.is_empty() {
+                sum.clone_from(more);
+            } else if !more.is_empty() {
+                *sum = sum.merge(more);
+            }
         }
     }
 }
 
-/// What is known of one node.
+/// Both sides over the same time.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Interval {
+    pub old: Tally,
+    pub new: Tally,
+}
+
+impl Interval {
+    fn add(&mut self, other: &Self) {
+        self.old.add(&other.old);
+        self.new.add(&other.new);
+    }
+}
+
+/// One node's totals in the window.
 #[derive(Clone, Debug)]
-pub(super) struct Witness {
+pub(super) struct NodeObservation {
     pub node: Culprit,
     pub is_new: bool,
     /// It is in the batch at work, and had requests before.
     pub expects_traffic: bool,
-    pub samples: u64,
+    pub covered_ms: u64,
     pub requests: u64,
-    pub restarts: u64,
+    pub crashes: u64,
     pub first_memory_bytes: u64,
     pub memory_bytes: u64,
     /// Samples of a switched node must name this order or a later one.
     generation: u64,
-    stream: Option<SampleStream>,
+    /// The run of the node program that reported last, and the end of its last sample.
+    run: Option<(SampleStream, Millis)>,
     reported_until_ms: Millis,
+}
+
+/// One sample and its origin.
+#[derive(Clone, Copy, Debug)]
+pub struct ReportedSample<'a> {
+    pub node_id: NodeId,
+    pub stream: SampleStream,
+    pub sample: &'a LiveSample,
+    /// The generation that served throughout the sample; nodes of the first release name none.
+    pub generation: Option<u64>,
 }
 
 /// See the module.
@@ -58,49 +87,59 @@ pub struct Evidence {
     warm_from_ms: Millis,
     /// All nodes have reported up to here.
     until_ms: Millis,
-    witnesses: BTreeMap<NodeId, Witness>,
-    /// Old and new, by the second in which samples end, until all nodes have reported so far. A backend that begins to fail must
-    /// not count against whoever reports first.
-    waiting: BTreeMap<u64, [Tally; 2]>,
-    counted: [Tally; 2],
+    nodes: BTreeMap<NodeId, NodeObservation>,
+    /// By the second in which samples end, until all nodes have reported so far. A backend that begins to fail must not count against
+    /// the node that reports first.
+    waiting: BTreeMap<u64, Interval>,
+    /// By their end, in multiples of `interval_ms`.
+    intervals: BTreeMap<u64, Interval>,
+    interval_ms: u64,
 }
 
 impl Evidence {
     /// For the rollout's present window, as far as this leader sees it.
-    pub fn begin(rollout: &Rollout, leading_since_ms: Millis) -> Self {
+    pub fn begin(state: &ClusterState, rollout: &Rollout, leading_since_ms: Millis) -> Self {
         let since_ms = rollout.since_ms.max(leading_since_ms);
-        let switched = rollout.members().filter_map(|it| it.applied_ms).max();
         let mut evidence = Self {
             window: (rollout.id, rollout.since_ms),
             since_ms,
-            warm_from_ms: switched.unwrap_or(since_ms) + WARM_UP_MS,
+            warm_from_ms: rollout.warm_from_ms(state),
             until_ms: since_ms,
-            witnesses: BTreeMap::new(),
+            nodes: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            counted: Default::default(),
+            intervals: BTreeMap::new(),
+            interval_ms: FIRST_INTERVAL_MS,
         };
-        evidence.admit(rollout, since_ms);
+        evidence.admit(state, rollout, since_ms);
         evidence
     }
 
-    /// Collects samples from the members that are not known yet. Nodes join during a window, and may be its only old ones.
-    pub fn admit(&mut self, rollout: &Rollout, now: Millis) {
+    /// Collects samples from the nodes that are not known yet. Nodes join during a window, and may be its only old ones. Those that
+    /// join after completion have the change.
+    pub fn admit(&mut self, state: &ClusterState, rollout: &Rollout, now: Millis) {
         let batches = rollout.batches.iter().enumerate();
         let members = batches.flat_map(|(at, batch)| batch.members().map(move |it| (at, it)));
         for (at, member) in members {
-            self.witnesses.entry(member.id).or_insert_with(|| Witness {
-                node: member.culprit(),
+            (self.nodes.entry(member.id)).or_insert_with(|| NodeObservation {
                 is_new: member.ordered.is_some(),
                 expects_traffic: at == rollout.at && member.had_traffic,
-                samples: 0,
-                requests: 0,
-                restarts: 0,
-                first_memory_bytes: 0,
-                memory_bytes: 0,
                 generation: member.ordered.map_or(0, |(generation, _)| generation),
-                stream: None,
-                reported_until_ms: now,
+                ..NodeObservation::new(member.culprit(), now)
             });
+        }
+        let nodes = state.nodes_of(&rollout.fleet);
+        for node in nodes.filter(|it| rollout.is_watched() && it.state == NodeState::Active) {
+            let (id, name) = (node.id, &node.name);
+            let observe = || {
+                NodeObservation::new(
+                    Culprit {
+                        id,
+                        name: name.clone(),
+                    },
+                    now,
+                )
+            };
+            self.nodes.entry(id).or_insert_with(observe);
         }
     }
 
@@ -109,117 +148,125 @@ impl Evidence {
         self.window == (rollout.id, rollout.since_ms)
     }
 
-    /// Takes one sample, once. `served` is the generation that it names; nodes of the first release name none.
-    pub fn add(
-        &mut self,
-        (node_id, stream): (NodeId, SampleStream),
-        (sample, served): (&LiveSample, Option<u64>),
-        now: Millis,
-    ) {
-        let (start_ms, counted) = (sample.start_ms, &sample.packed);
+    /// Takes one sample, once.
+    pub fn add(&mut self, state: &ClusterState, reported: ReportedSample<'_>, now: Millis) {
+        let (start_ms, counted) = (reported.sample.start_ms, &reported.sample.packed);
         let header = counted.header();
         let end_ms = start_ms + header.covered_ms;
-        let Some(witness) = self.witnesses.get_mut(&node_id) else {
+        let Some(node) = self.nodes.get_mut(&reported.node_id) else {
             return;
         };
-        if end_ms <= witness.reported_until_ms || end_ms > now + OFF_MS {
+        if end_ms <= node.reported_until_ms || end_ms > now + MAX_LAG_MS {
             return;
         }
-        witness.reported_until_ms = end_ms;
-        // The embedded gateway crashes with its node, which comes back with another stream.
-        let came_back = witness
-            .stream
-            .replace(stream)
-            .is_some_and(|it| it != stream);
-        witness.restarts += u64::from(came_back) + header.restarts;
-        if start_ms < self.since_ms || served.is_some_and(|it| it < witness.generation) {
+        node.reported_until_ms = end_ms;
+        node.crashes += u64::from(node.note_run(state, reported.stream, end_ms)) + header.restarts;
+        let is_outdated = reported.generation.is_some_and(|it| it < node.generation);
+        if start_ms < self.since_ms || is_outdated {
             return;
         }
-        if witness.samples == 0 {
-            witness.first_memory_bytes = header.memory_bytes;
+        if node.covered_ms == 0 {
+            node.first_memory_bytes = header.memory_bytes;
         }
-        witness.samples += 1;
-        witness.memory_bytes = header.memory_bytes;
-        witness.requests += sums(counted, Kind::Total).requests();
-        let tally = Tally {
+        node.covered_ms += header.covered_ms;
+        node.memory_bytes = header.memory_bytes;
+        node.requests += total_requests(counted);
+        let mut tally = Tally {
             all: counted.clone(),
-            warm: match start_ms >= self.warm_from_ms {
-                true => counted.clone(),
-                false => Packed::default(),
-            },
+            warm: Packed::default(),
         };
-        let sides = self.waiting.entry(end_ms / 1_000).or_default();
-        sides[usize::from(witness.is_new)].add(&tally);
+        if start_ms >= self.warm_from_ms {
+            tally.warm = counted.clone();
+        }
+        let interval = self.waiting.entry(end_ms / 1_000).or_default();
+        if node.is_new {
+            interval.new.add(&tally);
+        } else {
+            interval.old.add(&tally);
+        }
     }
 
     /// Counts the time that all living nodes have reported. False when there is nothing new.
     pub fn advance(&mut self, state: &ClusterState, now: Millis) -> bool {
-        let lives = |id| {
-            state
-                .node(id)
-                .is_some_and(|it| it.state == NodeState::Active)
-        };
-        let living = self.witnesses.values().filter(|it| lives(it.node.id));
+        let is_active = |id| (state.node(id)).is_some_and(|it| it.state == NodeState::Active);
+        let living = self.nodes.values().filter(|it| is_active(it.node.id));
         let reported = living.map(|it| it.reported_until_ms);
-        let until_ms = reported.filter(|until| until + OFF_MS >= now).min();
+        let until_ms = reported.filter(|until| until + MAX_LAG_MS >= now).min();
         let Some(until_ms) = until_ms.filter(|until| *until > self.until_ms) else {
             return false;
         };
         self.until_ms = until_ms;
         let later = self.waiting.split_off(&(until_ms / 1_000 + 1));
-        for sides in std::mem::replace(&mut self.waiting, later).into_values() {
-            for (counted, side) in self.counted.iter_mut().zip(&sides) {
-                if !side.all.is_empty() {
-                    counted.add(side);
-                }
+        for (second, interval) in std::mem::replace(&mut self.waiting, later) {
+            let end = (second * 1_000).div_ceil(self.interval_ms);
+            self.intervals.entry(end).or_default().add(&interval);
+        }
+        while self.intervals.len() > MAX_INTERVALS {
+            self.interval_ms *= 2;
+            for (end, interval) in std::mem::take(&mut self.intervals) {
+                let doubled = self.intervals.entry(end.div_ceil(2)).or_default();
+                doubled.add(&interval);
             }
         }
         true
     }
 
-    /// `removed`: endpoints, by path and method, that the version takes away on purpose.
+    /// `history` must be up to date for this rollout.
     pub fn judge(
         &self,
         state: &ClusterState,
         rollout: &Rollout,
-        removed: &BTreeSet<(String, String)>,
+        history: &History,
+        impact: &Impact,
     ) -> Judgement {
-        let counts: BTreeSet<_> = rollout.members().map(|it| it.id).collect();
-        let witnesses = self.witnesses.values();
-        let witnesses = witnesses.filter(|it| counts.contains(&it.node.id));
-        let (new, old): (Vec<_>, Vec<_>) = witnesses.partition(|it| it.is_new);
-        let requests = self
-            .counted
-            .each_ref()
-            .map(|it| sums(&it.all, Kind::Total).requests());
-        // Standby nodes get no requests, so they are no baseline.
-        let is_old_side_idle = requests[0] == 0 && requests[1] >= ENOUGH;
-        let before = (old.is_empty() || is_old_side_idle).then(|| before(state, rollout));
+        let members: BTreeSet<_> = rollout.members().map(|it| it.id).collect();
+        let nodes = self.nodes.values();
+        let nodes = nodes.filter(|it| rollout.is_watched() || members.contains(&it.node.id));
+        let (new_nodes, old_nodes): (Vec<_>, Vec<_>) = nodes.partition(|it| it.is_new);
+        let compared = self.intervals.values().filter(|it| !it.new.all.is_empty());
         judge(&Case {
+            state,
+            rollout,
+            options: state.judge_options(rollout),
             since_ms: self.since_ms,
             until_ms: self.until_ms,
-            new: &self.counted[1],
-            old: before.as_ref().unwrap_or(&self.counted[0]),
-            against_before: before.is_some(),
-            new_nodes: &new,
-            old_nodes: &old,
-            is_drained: &|id| state.draining(id).is_some(),
-            same_gateway: !matches!(rollout.change, Change::Gateway(_)),
-            removed,
-            accepted: &rollout.accepted,
+            intervals: &compared.collect::<Vec<_>>(),
+            interval_ms: self.interval_ms,
+            new_nodes: &new_nodes,
+            old_nodes: &old_nodes,
+            history,
+            impact,
         })
     }
 }
 
-/// The fleet's last whole minutes before the rollout.
-fn before(state: &ClusterState, rollout: &Rollout) -> Tally {
-    let end = floor(rollout.started_ms, MINUTE_MS);
-    let starts = (1..=MINUTES_BEFORE).filter_map(|back| end.checked_sub(back * MINUTE_MS));
-    let key = |start| SeriesKey::of_fleet(Tier::FleetMinute, start, &rollout.fleet);
-    let windows = starts.filter_map(|start| state.series(&key(start)));
-    let all = windows.fold(Packed::default(), |all, window| all.merge(&window));
-    Tally {
-        warm: all.clone(),
-        all,
+impl NodeObservation {
+    /// For a node that has the change.
+    fn new(node: Culprit, now: Millis) -> Self {
+        Self {
+            node,
+            is_new: true,
+            expects_traffic: false,
+            covered_ms: 0,
+            requests: 0,
+            crashes: 0,
+            first_memory_bytes: 0,
+            memory_bytes: 0,
+            generation: 0,
+            run: None,
+            reported_until_ms: now,
+        }
+    }
+
+    /// Whether the node program has crashed. The embedded gateway crashes with it, so only a new stream without a goodbye shows that.
+    fn note_run(&mut self, state: &ClusterState, stream: SampleStream, end_ms: Millis) -> bool {
+        let previous = self.run.replace((stream, end_ms));
+        let Some((_, last_sample_ms)) = previous.filter(|it| it.0 != stream) else {
+            return false;
+        };
+        // A stopping node takes its last sample about when it says goodbye.
+        let recent = |it: &&Event| it.time_ms + GOODBYE_SLACK_MS >= last_sample_ms;
+        let mut events = state.events().take_while(recent);
+        !events.any(|it| it.kind == EventKind::NodeRemoved && it.subject_id == Some(self.node.id.0))
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::batches::{ZONE, in_line};
+use super::batches::{ZONE, in_line, policy};
 use super::{Batch, Change, Member, Phase, Rollout};
 use crate::{ClusterState, NodeId, NodeState};
 
@@ -129,11 +129,14 @@ impl Rollout {
         if !is_empty && (vacancy.is_none() || spares.len() < 2) {
             return None;
         }
+        let canary = policy(state, (&self.fleet, self.change), &self.how).canary;
+        let canary = canary.filter(|_| batch == 0);
         let best = spares.into_iter().max_by_key(|(slot, it)| {
             let is_same_zone = state.label(it.id, ZONE) == zone;
             let first_in_line = std::cmp::Reverse(slot.index);
             (
                 can_take_traffic(state, it),
+                (canary.as_ref()).is_some_and(|canary| canary.selects(state, it.id, &it.name)),
                 is_same_zone,
                 it.had_traffic,
                 slot.batch,

@@ -5,7 +5,11 @@
 
 mod batches;
 mod evidence;
+mod external_check;
+mod history;
+mod impact;
 mod judge;
+mod judge_options;
 mod membership;
 mod planner;
 mod policy;
@@ -18,11 +22,23 @@ use std::collections::BTreeMap;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord};
+use crate::{ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord};
 
+pub(crate) use batches::policy as effective_policy;
 pub use batches::{Plan, plan_batches};
-pub use evidence::Evidence;
-pub use judge::{ComparedEndpoint, Comparison, Figures, Judgement, Verdict};
+pub use evidence::{Evidence, ReportedSample};
+pub use external_check::{
+    CheckKind, CheckOutcome, CheckResult, Credential, ExternalCheck, FleetJudge,
+    MAX_EXTERNAL_CHECKS,
+};
+pub use history::History;
+pub use impact::{EndpointImpact, Impact};
+pub use judge::{
+    ComparedEndpoint, Comparison, ComparisonDetails, Figures, Judgement, Note, Verdict,
+};
+pub use judge_options::{
+    EndpointPattern, Expectation, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
+};
 pub use membership::MEMBERSHIP_LEVEL;
 pub use planner::{Seen, Step, next_step};
 pub use policy::{Amount, Batches, Canary, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
@@ -184,6 +200,17 @@ pub struct Rollout {
     pub is_latest: bool,
 }
 
+/// The judge's part of a rollout, from [`JUDGE_LEVEL`] on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RolloutJudge {
+    /// As the publisher gave them, so that a retry follows the fleet's settings of its own time.
+    pub asked: JudgeOptions,
+    /// With the fleet's settings at the beginning.
+    pub options: JudgeOptions,
+    /// Of the latest comparison, and the position of its batch.
+    pub details: Option<(usize, ComparisonDetails)>,
+}
+
 /// Nodes that switch in one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
@@ -283,6 +310,20 @@ impl Rollout {
     /// The newest comparison of the batch at work.
     pub fn comparison(&self) -> Option<&Comparison> {
         self.batches.get(self.at)?.comparison.as_ref()
+    }
+
+    /// From when on samples count for latency, and external checks are asked.
+    pub fn warm_from_ms(&self, state: &ClusterState) -> Millis {
+        let switched_ms = self.members().filter_map(|it| it.applied_ms).max();
+        let settings = &state.judge_options(self).settings;
+        switched_ms.unwrap_or(self.since_ms) + settings.warm_up_ms(self.rules.verify_ms)
+    }
+
+    /// Whether it has windows, and went on after each without a judgement.
+    pub fn is_unjudged(&self) -> bool {
+        let is_judged = |it: &Batch| it.comparison.as_ref().is_some_and(|it| !it.quiet);
+        let verified = self.batches.len().saturating_sub(1).max(1);
+        self.rules.verify_ms > 0 && !self.batches.iter().take(verified).any(is_judged)
     }
 
     /// Whether its window is over, and too few requests came in it.

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Comparison, Judgement, Member, Phase, Reason, Rollout, Verdict, WhenQuiet};
+use super::external_check::{CheckStatus, check_status};
+use super::{
+    CheckOutcome, CheckResult, Comparison, ComparisonDetails, JUDGE_LEVEL, Judgement,
+    MEMBERSHIP_LEVEL, Member, Note, Phase, ROLLOUT_LEVEL, Reason, Rollout, Verdict, WhenQuiet,
+};
 use crate::{ClusterState, Millis, NodeId, NodeRecord, NodeState};
 
 /// How often a comparison is written down while a window runs, and while people or traffic are waited for.
@@ -23,6 +27,8 @@ pub struct Seen<'a> {
     /// The answers to the preparation: a refusal, or none.
     pub prepared: &'a BTreeMap<NodeId, Option<String>>,
     pub judgement: Option<&'a Judgement>,
+    /// The latest results of the fleet's external checks for the batch at work, by name.
+    pub checks: &'a BTreeMap<String, CheckResult>,
     /// No deadline runs while nobody leads.
     pub leading_since_ms: Millis,
 }
@@ -48,6 +54,33 @@ pub enum Step {
     EndWatch,
     /// Nodes that joined the fleet, or came back, become members.
     Join(Vec<NodeId>),
+    /// A step with a comparison, and that comparison's details.
+    WithDetails(Box<Step>, ComparisonDetails),
+}
+
+impl Step {
+    pub fn without_details(&self) -> &Self {
+        match self {
+            Self::WithDetails(step, _) => step.without_details(),
+            step => step,
+        }
+    }
+
+    pub(crate) fn needs_level(&self) -> u32 {
+        match self {
+            Self::Join(_) => MEMBERSHIP_LEVEL,
+            Self::WithDetails(..) => JUDGE_LEVEL,
+            Self::Fail(reason, _) | Self::Observe(Some(reason), _) => reason.needs_level(),
+            _ => ROLLOUT_LEVEL,
+        }
+    }
+
+    fn has_comparison(&self) -> bool {
+        matches!(
+            self,
+            Self::Report(_) | Self::Observe(..) | Self::Pass(Some(_)) | Self::Fail(_, Some(_))
+        )
+    }
 }
 
 /// `None`: wait.
@@ -63,7 +96,7 @@ pub fn next_step(
         seen,
         now,
     };
-    match rollout.phase {
+    let step = match rollout.phase {
         Phase::Preparing => look.membership().or_else(|| look.preparing()),
         Phase::Switching => {
             (look.trouble().or_else(|| look.membership())).or_else(|| look.switching())
@@ -74,7 +107,8 @@ pub fn next_step(
         Phase::RollingBack => (!look.is_anybody_returning()).then_some(Step::Returned),
         Phase::Complete => look.watching(rollout.watched_until_ms?),
         Phase::Halted | Phase::RolledBack | Phase::Superseded => None,
-    }
+    };
+    step.map(|it| look.with_details(it))
 }
 
 enum Preparation {
@@ -91,6 +125,23 @@ struct Look<'a> {
 }
 
 impl<'a> Look<'a> {
+    fn with_details(&self, step: Step) -> Step {
+        let can_store = self.state.meta().feature_level >= JUDGE_LEVEL && step.has_comparison();
+        let Some(judgement) = self.seen.judgement.filter(|_| can_store) else {
+            return step;
+        };
+        let mut details = judgement.details.clone();
+        let checks = self.seen.checks.iter();
+        let passed = checks.filter(|it| it.1.outcome == CheckOutcome::Passed);
+        details
+            .notes
+            .extend(passed.map(|(name, result)| Note::CheckPassed {
+                name: name.clone(),
+                text: result.text.clone(),
+            }));
+        Step::WithDetails(Box::new(step), details)
+    }
+
     fn is_late(&self, since_ms: Millis) -> bool {
         self.now >= since_ms.max(self.seen.leading_since_ms) + self.rollout.rules.node_deadline_ms
     }
@@ -151,6 +202,8 @@ impl<'a> Look<'a> {
                 (member.carried && member.ordered.is_none())
                     || (self.state.is_ephemeral(node.id) && !self.has_switched(member))
                     || self.is_late(node.state_since_ms)
+                    // It has had the grace period already. The deadline would begin anew.
+                    || node.state == NodeState::Down
             }
         };
         let gone = self.rollout.members().filter(is_gone);
@@ -294,6 +347,7 @@ impl<'a> Look<'a> {
         let Some(Judgement {
             comparison,
             verdict,
+            ..
         }) = heard
         else {
             let since_ms = rollout.since_ms.max(self.seen.leading_since_ms);
@@ -309,19 +363,35 @@ impl<'a> Look<'a> {
         let is_over = length_ms >= rules.verify_ms;
         let blames_backend = matches!(rollout.reason, Some(Reason::Backend { .. }));
         let looks_again = blames_backend && length_ms >= rules.verify_ms.min(LOOK_AGAIN_MS);
-        Some(match verdict {
-            Verdict::Worse(reason) => Step::Fail(reason.clone(), Some(kept())),
+        let checks = check_status(rollout, self.state, self.seen.checks);
+        let is_check_paused = matches!(rollout.reason, Some(Reason::CheckUnreachable { .. }));
+        match (verdict, &checks) {
+            (Verdict::Worse(reason), _) | (_, CheckStatus::Failed(reason)) => {
+                return Some(Step::Fail(reason.clone(), Some(kept())));
+            }
             _ if is_decided => return self.report(comparison, REPORT_SELDOM_MS),
+            (_, CheckStatus::Unreachable(reason)) if !is_check_paused => {
+                return Some(Step::Observe(Some(reason.clone()), kept()));
+            }
+            (_, CheckStatus::Unreachable(_) | CheckStatus::Pending) if is_check_paused => {
+                return self.report(comparison, REPORT_SELDOM_MS);
+            }
+            _ if is_check_paused => return Some(Step::Observe(None, kept())),
+            _ => {}
+        }
+        Some(match verdict {
             Verdict::Outage(reason) if is_over || looks_again => {
                 Step::Observe(Some(reason.clone()), kept())
             }
             _ if looks_again => Step::Observe(None, kept()),
             _ if !is_over => return self.report(comparison, REPORT_MS),
+            Verdict::Undecided => return self.report(comparison, REPORT_MS),
             Verdict::Idle(reason) => Step::Fail(reason.clone(), Some(kept())),
             Verdict::Quiet if rules.when_quiet == WhenQuiet::Wait => {
                 let is_said = rollout.waits_for_traffic();
                 return self.report(comparison, if is_said { REPORT_SELDOM_MS } else { 0 });
             }
+            _ if checks != CheckStatus::Passed => return self.report(comparison, REPORT_MS),
             _ => Step::Pass(Some(kept())),
         })
     }

@@ -4,9 +4,12 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::{ClusterState, NodeId};
+
 /// Of a verification window, and of a node's deadline.
-const MAX_S: u64 = 86_400;
+pub(super) const MAX_S: u64 = 86_400;
 const MAX_STAGES: usize = 20;
+const MAX_CANARY_TEXT_BYTES: usize = 10_000;
 const DEFAULT_VERIFY_S: u64 = 300;
 /// A download may take 30 s, and a KrakenD 15 s for each of its checks and for its start.
 const DEFAULT_DEADLINE_S: u64 = 120;
@@ -14,7 +17,7 @@ const DEFAULT_DEADLINE_S: u64 = 120;
 /// A policy that cannot hold; the text names the value and what is expected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct PolicyError(String);
+pub struct PolicyError(pub(super) String);
 
 /// So many nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,12 +26,17 @@ pub enum Amount {
     Percent(u8),
 }
 
-/// Who goes first.
+/// The nodes that go first. Append at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Canary {
     Size(Amount),
     /// One node for each value of this label.
     Each(String),
+    Named(Vec<String>),
+    Labelled {
+        key: String,
+        value: String,
+    },
 }
 
 /// What follows the canary.
@@ -95,6 +103,14 @@ impl Policy {
             approval: self.approval.or(other.approval),
             node_deadline_s: self.node_deadline_s.or(other.node_deadline_s),
             when_quiet: self.when_quiet.or(other.when_quiet),
+        }
+    }
+
+    /// The feature level from which it can be stored.
+    pub fn needs_level(&self) -> u32 {
+        match self.canary {
+            Some(Canary::Named(_) | Canary::Labelled { .. }) => super::JUDGE_LEVEL,
+            _ => super::ROLLOUT_LEVEL,
         }
     }
 
@@ -179,22 +195,47 @@ impl Amount {
     }
 }
 
+impl Canary {
+    /// Whether it picks this node by its name or label.
+    pub(crate) fn selects(&self, state: &ClusterState, id: NodeId, name: &str) -> bool {
+        match self {
+            Self::Named(names) => names.iter().any(|it| it == name),
+            Self::Labelled { key, value } => state.label(id, key) == Some(value),
+            Self::Size(_) | Self::Each(_) => false,
+        }
+    }
+
+    /// `name:A,B` or `label:KEY=VALUE`.
+    fn parse_selector(text: &str) -> Option<Self> {
+        if let Some(names) = after_prefix(text, "name") {
+            let names = names.split(',').map(str::trim).filter(|it| !it.is_empty());
+            let names: Vec<_> = names.map(Into::into).collect();
+            return (!names.is_empty()).then_some(Self::Named(names));
+        }
+        let (key, value) = after_prefix(text, "label")?.split_once('=')?;
+        super::is_label_key(key.trim()).then(|| Self::Labelled {
+            key: key.trim().into(),
+            value: value.trim().into(),
+        })
+    }
+}
+
 impl Batches {
     fn is_rest(&self) -> bool {
         matches!(self, Self::UpTo(stages) if stages.is_empty())
     }
 }
 
-fn wrong(text: &str, expected: &str) -> PolicyError {
+pub(super) fn wrong(text: &str, expected: &str) -> PolicyError {
     let text: String = text.chars().take(80).collect();
     PolicyError(format!("{text:?} is not {expected}"))
 }
 
-/// What follows `each:`.
-fn each(text: &str) -> Option<&str> {
+/// What follows `prefix:`.
+fn after_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
     let (word, rest) = text.split_once(':')?;
     word.trim()
-        .eq_ignore_ascii_case("each")
+        .eq_ignore_ascii_case(prefix)
         .then(|| rest.trim())
 }
 
@@ -217,12 +258,13 @@ impl FromStr for Canary {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
-        let read = match each(text) {
+        let read = match after_prefix(text, "each") {
             Some(label) => super::is_label_key(label).then(|| Self::Each(label.into())),
             None if text.trim().eq_ignore_ascii_case("none") => Some(Self::Size(Amount::Nodes(0))),
-            None => text.parse().ok().map(Self::Size),
+            None if text.len() > MAX_CANARY_TEXT_BYTES => None,
+            None => Self::parse_selector(text).or_else(|| text.parse().ok().map(Self::Size)),
         };
-        let expected = "a number of nodes (2), a whole share (5%), or one node for each value of a label (each:zone)";
+        let expected = "a number of nodes (2), a whole share (5%), one node for each value of a label (each:zone), or chosen nodes (name:gw1,gw2 or label:track=canary)";
         read.ok_or_else(|| wrong(text, expected))
     }
 }
@@ -237,7 +279,7 @@ impl FromStr for Batches {
             [Amount::Percent(a), Amount::Percent(b)] => a < b,
             _ => true,
         };
-        let read = match each(text) {
+        let read = match after_prefix(text, "each") {
             Some(size) => amount(size).map(Self::Each),
             None => {
                 let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
@@ -267,6 +309,8 @@ impl fmt::Display for Canary {
         match self {
             Self::Size(size) => size.fmt(f),
             Self::Each(label) => write!(f, "each:{label}"),
+            Self::Named(names) => write!(f, "name:{}", names.join(",")),
+            Self::Labelled { key, value } => write!(f, "label:{key}={value}"),
         }
     }
 }

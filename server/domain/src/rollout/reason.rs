@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::{EndpointPattern, Expectation, FindingKind};
 use crate::{NodeId, plural};
 
 /// The node that a reason is about.
@@ -102,6 +103,27 @@ pub enum Reason {
     Aborted {
         by: String,
     },
+    /// As `Slow`, for a lower percentile.
+    SlowPercentile {
+        of: Subject,
+        percentile: u8,
+        new_ms: u64,
+        old_ms: u64,
+    },
+    CheckFailed {
+        name: String,
+        text: String,
+    },
+    CheckUnreachable {
+        name: String,
+        text: String,
+    },
+    /// 3xx other than 304.
+    Redirects {
+        of: Subject,
+        new: Share,
+        old: Share,
+    },
 }
 
 impl Reason {
@@ -114,8 +136,11 @@ impl Reason {
             Self::Lost { .. } => "lost",
             Self::Errors { .. } => "errors",
             Self::ClientErrors { .. } => "client-errors",
+            Self::Redirects { .. } => "redirects",
             Self::RejectionsGone { .. } => "rejections-gone",
-            Self::Slow { .. } => "slow",
+            Self::Slow { .. } | Self::SlowPercentile { .. } => "slow",
+            Self::CheckFailed { .. } => "check-failed",
+            Self::CheckUnreachable { .. } => "check-unreachable",
             Self::Restarts { .. } => "restarts",
             Self::Memory { .. } => "memory",
             Self::NoTraffic { .. } => "no-traffic",
@@ -139,12 +164,65 @@ impl Reason {
         }
     }
 
-    pub(super) fn subject(&self) -> Option<&Subject> {
+    pub fn subject(&self) -> Option<&Subject> {
         match self {
             Self::Errors { of, .. }
             | Self::ClientErrors { of, .. }
+            | Self::Redirects { of, .. }
             | Self::RejectionsGone { of, .. }
-            | Self::Slow { of, .. } => Some(of),
+            | Self::Slow { of, .. }
+            | Self::SlowPercentile { of, .. } => Some(of),
+            _ => None,
+        }
+    }
+
+    /// Its kind, if it is one that a publisher can expect.
+    pub fn finding(&self) -> Option<FindingKind> {
+        FindingKind::ALL
+            .into_iter()
+            .find(|it| it.name() == self.kind())
+    }
+
+    /// The expectation that excuses exactly this finding, if there is one.
+    pub fn expectation(&self) -> Option<Expectation> {
+        let endpoint = match self.subject() {
+            None | Some(Subject::AllEndpoints) => None,
+            Some(Subject::Endpoint { method, path }) if path.starts_with('/') => {
+                Some(EndpointPattern {
+                    method: Some(method.clone()),
+                    path: path.clone(),
+                })
+            }
+            Some(_) => return None,
+        };
+        let kind = self.finding()?;
+        Some(Expectation { kind, endpoint })
+    }
+
+    /// Whether the rollout goes on by itself when the cause is gone.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Backend { .. } | Self::CheckUnreachable { .. })
+    }
+
+    /// Whether it says that the content is bad, rather than that something happened to a machine or a pipeline.
+    pub(crate) fn is_judgement(&self) -> bool {
+        self.finding().is_some() || matches!(self, Self::CheckFailed { .. })
+    }
+
+    /// The feature level from which it can be stored.
+    pub(crate) fn needs_level(&self) -> u32 {
+        match self {
+            Self::SlowPercentile { .. }
+            | Self::Redirects { .. }
+            | Self::CheckFailed { .. }
+            | Self::CheckUnreachable { .. } => super::JUDGE_LEVEL,
+            _ => super::ROLLOUT_LEVEL,
+        }
+    }
+
+    fn check_name(&self) -> Option<&str> {
+        match self {
+            Self::CheckFailed { name, .. } | Self::CheckUnreachable { name, .. } => Some(name),
             _ => None,
         }
     }
@@ -154,7 +232,7 @@ impl Reason {
         self.subject().is_some() || matches!(self, Self::Restarts { .. } | Self::Lost { .. })
     }
 
-    /// Whether the same content would do the same again. What a machine lacks is mended there, and the pipeline run once more.
+    /// The rule below [`super::JUDGE_LEVEL`], which also bars content after an abort or a lost node.
     pub(crate) fn bars_content(&self) -> bool {
         !matches!(
             self,
@@ -175,7 +253,8 @@ impl Reason {
 
     /// The same finding, whatever its figures.
     pub(super) fn is_like(&self, other: &Self) -> bool {
-        self.kind() == other.kind() && self.subject() == other.subject()
+        (self.kind(), self.subject(), self.check_name())
+            == (other.kind(), other.subject(), other.check_name())
     }
 }
 
@@ -216,6 +295,7 @@ impl fmt::Display for Reason {
         match self {
             Self::Errors { of, new, old } => shares(of, new, "fail", old),
             Self::ClientErrors { of, new, old } => shares(of, new, "get 4xx", old),
+            Self::Redirects { of, new, old } => shares(of, new, "are redirected", old),
             Self::RejectionsGone { of, new, old } => {
                 shares(of, new, "get 401, 403 or 429", old)?;
                 f.write_str("; was a validator or a rate limit lost?")
@@ -256,10 +336,27 @@ impl fmt::Display for Reason {
             Self::NoStatistics => f.write_str(
                 "the switched nodes send no statistics to judge by; check their logs and clocks",
             ),
+            Self::Backend { new, old } if old.part() * 2.0 < new.part() => write!(
+                f,
+                "{new} of requests fail, {old} did before, and the change does not explain that, so a backend may be to blame"
+            ),
             Self::Backend { new, old } => write!(
                 f,
                 "{new} of requests fail with the change and {old} without it, so a backend is to blame"
             ),
+            Self::SlowPercentile {
+                of,
+                percentile,
+                new_ms,
+                old_ms,
+            } => write!(
+                f,
+                "{of}: p{percentile} is {new_ms} ms with the change, {old_ms} ms without it"
+            ),
+            Self::CheckFailed { name, text } => write!(f, "check {name} failed: {text}"),
+            Self::CheckUnreachable { name, text } => {
+                write!(f, "check {name} gives no result: {text}")
+            }
             Self::Paused { by } => write!(f, "{by} paused it"),
             Self::Aborted { by } => write!(f, "{by} aborted it"),
         }

@@ -2,6 +2,7 @@
 //! sample would change more records on every manager, for figures that are soon there again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -103,6 +104,15 @@ impl LiveSeries {
         self.bytes
     }
 
+    /// All steps of a fleet, shared with the windows that go on.
+    pub fn steps_of(&self, fleet: &FleetName) -> LiveSteps {
+        let steps = self.steps.iter().filter(|((_, of), _)| of == fleet);
+        LiveSteps {
+            complete_from_ms: self.complete_from_ms,
+            steps: steps.map(|((at, _), it)| (*at, it.clone())).collect(),
+        }
+    }
+
     /// What an answer needs, shared with the windows that go on.
     pub fn steps(&self, query: &StatisticsQuery) -> LiveSteps {
         let steps = self.steps.iter().filter(|((start, fleet), _)| {
@@ -155,6 +165,25 @@ impl LiveSteps {
         query.from_ms = query.from_ms.max(from).min(query.to_ms);
         let windows = self.windows(query);
         answer(&Source::new(state, query, Some(&windows)))
+    }
+
+    /// The samples of one node, or of all, that lie wholly within the period.
+    pub(crate) fn within(&self, period: &Range<Millis>, node: Option<NodeId>) -> Packed {
+        let mut sum = Packed::default();
+        for (start_ms, step) in self.steps.iter().filter(|it| period.contains(&it.0)) {
+            // A sample may be longer than the step in which it began.
+            let lengths = step.nodes.values().map(|it| it.header().covered_ms);
+            let length_ms = floor(lengths.max().unwrap_or(0), LIVE_MS).max(LIVE_MS);
+            if start_ms + length_ms > period.end {
+                continue;
+            }
+            match node.map(|id| step.nodes.get(&id)) {
+                None => sum = sum.merge(&step.fleet),
+                Some(Some(own)) => sum = sum.merge(&step.numbers.names().restore(own)),
+                Some(None) => {}
+            }
+        }
+        sum
     }
 
     fn windows(&self, query: &StatisticsQuery) -> LiveWindows {

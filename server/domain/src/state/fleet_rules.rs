@@ -2,7 +2,8 @@
 
 use super::{ClusterState, Transaction};
 use crate::{
-    Applied, EventKind, FleetName, Freeze, How, Labels, NodeId, Policy, RecordKey, Rejected,
+    Applied, Canary, EventKind, FleetName, Freeze, How, Labels, NodeId, NodeState, Policy,
+    RecordKey, Rejected,
 };
 
 impl ClusterState {
@@ -20,8 +21,10 @@ impl ClusterState {
 
     /// A misspelt label would quietly make for one canary. A fleet without nodes may yet get it.
     pub(super) fn expect_label(&self, fleet: &FleetName, policy: &Policy) -> Result<(), Rejected> {
-        let Some(crate::Canary::Each(key)) = &policy.canary else {
-            return Ok(());
+        let key = match &policy.canary {
+            Some(Canary::Each(key)) => key,
+            Some(Canary::Size(_)) | None => return Ok(()),
+            Some(selector) => return self.expect_selected(fleet, selector),
         };
         let mut nodes = self.nodes_of(fleet).peekable();
         if nodes.peek().is_none() || nodes.any(|it| self.label(it.id, key).is_some()) {
@@ -30,6 +33,40 @@ impl ClusterState {
         Err(Rejected::RolloutState(format!(
             "no node of fleet {fleet} has the label `{key}`: correct it, or add it to `labels` in the nodes' settings"
         )))
+    }
+
+    /// Another node must not silently take the place of a chosen canary.
+    pub(super) fn expect_selected(
+        &self,
+        fleet: &FleetName,
+        canary: &Canary,
+    ) -> Result<(), Rejected> {
+        let active = self
+            .nodes_of(fleet)
+            .filter(|it| it.state == NodeState::Active);
+        let active: Vec<_> = active.collect();
+        let missing = match canary {
+            Canary::Named(names) => {
+                let is_missing = |name: &&String| active.iter().all(|it| it.name != **name);
+                names
+                    .iter()
+                    .find(is_missing)
+                    .map(|it| format!("is named {it}"))
+            }
+            Canary::Labelled { key, value } => {
+                let is_found = active
+                    .iter()
+                    .any(|it| canary.selects(self, it.id, &it.name));
+                (!is_found).then(|| format!("has the label {key}={value}"))
+            }
+            Canary::Size(_) | Canary::Each(_) => None,
+        };
+        match missing.filter(|_| !active.is_empty()) {
+            None => Ok(()),
+            Some(missing) => Err(Rejected::RolloutState(format!(
+                "no active node of fleet {fleet} {missing}: start it, or choose another canary with --canary"
+            ))),
+        }
     }
 
     pub fn label(&self, node: NodeId, key: &str) -> Option<&str> {
@@ -144,6 +181,9 @@ impl Transaction<'_> {
         }
         if self.state.freezes.remove(fleet).is_some() {
             self.changed(RecordKey::Freeze(fleet.clone()));
+        }
+        if self.state.fleet_judges.remove(fleet).is_some() {
+            self.changed(RecordKey::FleetJudge(fleet.clone()));
         }
         if self.state.orders.remove(fleet).is_some() {
             self.changed(RecordKey::Orders(fleet.clone()));

@@ -14,6 +14,7 @@ mod former_nodes;
 mod forming;
 mod goodbyes;
 mod idempotent;
+mod judge;
 mod keyring;
 mod leases;
 mod licensing;
@@ -133,6 +134,8 @@ pub struct ClusterState {
     pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
     pub(crate) version_histories: OrdMap<(FleetName, u64), VersionHistory>,
     pub(crate) revoked_nodes: OrdMap<NodeId, Millis>,
+    pub(crate) fleet_judges: OrdMap<FleetName, crate::FleetJudge>,
+    pub(crate) rollout_judges: OrdMap<(FleetName, u64), Arc<crate::rollout::RolloutJudge>>,
 }
 
 /// Facts about the state as a whole.
@@ -358,6 +361,21 @@ impl Transaction<'_> {
                 revision,
                 step,
             } => self.apply_advance_rollout((fleet, *id, *revision), step),
+            Command::WithJudgeOptions { options, command } => {
+                self.apply_with_judge_options(options, command)
+            }
+            Command::SetJudgeSettings {
+                fleet,
+                settings,
+                by,
+            } => self.apply_set_judge_settings(fleet, settings, by),
+            Command::SetExternalCheck {
+                fleet,
+                name,
+                check,
+                by,
+            } => self.apply_set_external_check(fleet, name, check.as_deref(), by),
+            Command::RetryRollout(retry) => self.apply_retry_rollout(retry),
             Command::SetLabels { node_id, labels } => self.apply_set_labels(*node_id, labels),
             Command::SetNodeProfile { node_id, profile } => {
                 self.apply_set_node_profile(*node_id, profile)

@@ -85,6 +85,10 @@ impl ClusterState {
             RecordKey::Rollout(fleet, id) => self.rollout(fleet, *id).map(encode),
             RecordKey::Labels(id) => self.labels.get(id).map(encode),
             RecordKey::RevokedNode(id) => self.revoked_nodes.get(id).map(encode),
+            RecordKey::FleetJudge(fleet) => self.fleet_judges.get(fleet).map(encode),
+            RecordKey::RolloutJudge(fleet, id) => {
+                self.rollout_judges.get(&(fleet.clone(), *id)).map(encode)
+            }
             RecordKey::NodeProfile(id) => self.node_profiles.get(id).map(encode),
             RecordKey::VersionHistory(fleet, number) => self
                 .version_histories
@@ -194,6 +198,10 @@ impl ClusterState {
                     .keys()
                     .copied()
                     .map(RecordKey::RevokedNode),
+            )
+            .chain(self.fleet_judges.keys().cloned().map(RecordKey::FleetJudge))
+            .chain(
+                (self.rollout_judges.keys()).map(|it| RecordKey::RolloutJudge(it.0.clone(), it.1)),
             )
     }
 
@@ -334,6 +342,14 @@ impl ClusterState {
             }
             RecordKey::RevokedNode(id) => {
                 self.revoked_nodes.insert(*id, decode(&key, value)?);
+            }
+            RecordKey::FleetJudge(fleet) => {
+                self.fleet_judges
+                    .insert(fleet.clone(), decode(&key, value)?);
+            }
+            RecordKey::RolloutJudge(fleet, id) => {
+                self.rollout_judges
+                    .insert((fleet.clone(), *id), decode(&key, value)?);
             }
             RecordKey::NodeProfile(id) => {
                 self.node_profiles.insert(*id, decode(&key, value)?);

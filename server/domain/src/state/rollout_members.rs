@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Transaction, plural};
-use crate::{EventKind, NodeId, Phase, Reason, Rollout, plan_batches};
+use crate::{EventKind, NodeId, Phase, Rollout, plan_batches};
 
 impl Transaction<'_> {
     pub(super) fn join_rollout(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
@@ -112,9 +112,7 @@ impl Transaction<'_> {
     }
 
     fn switch_again(&self, rollout: &mut Rollout) {
-        rollout
-            .reason
-            .take_if(|it| matches!(it, Reason::Backend { .. }));
+        rollout.reason.take_if(|it| it.is_temporary());
         self.enter(rollout, Phase::Switching);
     }
 }

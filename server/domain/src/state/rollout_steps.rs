@@ -3,8 +3,8 @@
 use super::{Transaction, plural};
 use crate::rollout::WATCH_MS;
 use crate::{
-    Action, Applied, Change, Comparison, EventKind, FleetName, How, Phase, Reason, Rejected,
-    Rollout, Step,
+    Action, Applied, Change, Comparison, EventKind, FleetName, How, Phase, Policy, Reason,
+    Rejected, Retry, Rollout, Step,
 };
 
 /// Findings that one rollout can be told to live with.
@@ -37,7 +37,11 @@ impl Transaction<'_> {
             return Err(Rejected::RolloutState(text.into()));
         }
         let it = &mut rollout;
-        match step {
+        if let Step::WithDetails(_, details) = step {
+            self.store_details(it, details);
+        }
+        match step.without_details() {
+            Step::WithDetails(..) => {}
             Step::Begin => self.enter(it, Phase::Switching),
             Step::Switch(nodes) => {
                 let ordered = (self.order_switch(it, nodes), self.now);
@@ -67,7 +71,7 @@ impl Transaction<'_> {
                 if comparison.is_some() {
                     keep(it, comparison.as_ref());
                 }
-                self.fail(it, reason.clone());
+                self.fail(it, reason.clone(), reason.is_judgement());
             }
             Step::Returned => {
                 self.enter(it, Phase::RolledBack);
@@ -114,8 +118,18 @@ impl Transaction<'_> {
                 it.reason = None;
                 self.next_batch(it);
             }
-            Action::Abort => self.fail(it, Reason::Aborted { by }),
-            Action::Retry => return self.retry(rollout, &by, attended),
+            Action::Abort => {
+                // A pipeline aborts when its time is over, which says nothing about the content.
+                let is_judgement = attended || it.phase == Phase::Complete;
+                self.fail(it, Reason::Aborted { by }, is_judgement);
+            }
+            Action::Retry => {
+                let how = How {
+                    attended,
+                    ..rollout.how.clone()
+                };
+                return self.retry(rollout, &how, &by);
+            }
         }
         self.keep_rollout(rollout);
         Ok(Applied::Rollout { id })
@@ -169,8 +183,10 @@ impl Transaction<'_> {
         rollout.ended_ms = Some(self.now);
         let is_watched = rollout.rules.verify_ms > 0 && total > 0;
         rollout.watched_until_ms = is_watched.then_some(self.now + WATCH_MS);
+        let is_unjudged = self.state.has_judge_options() && rollout.is_unjudged();
+        let caveat = if is_unjudged { ", not judged" } else { "" };
         let text = format!(
-            "the rollout of {subject} is complete on {}",
+            "the rollout of {subject} is complete on {}{caveat}",
             plural(total, "node")
         );
         self.tell(rollout, EventKind::RolloutCompleted, text);
@@ -182,6 +198,10 @@ impl Transaction<'_> {
             (None, Some(reason), false) => Some((
                 EventKind::RolloutPaused,
                 format!("the rollout of {subject} is paused: {reason}"),
+            )),
+            (Some(Reason::CheckUnreachable { name, .. }), None, false) => Some((
+                EventKind::RolloutResumed,
+                format!("check {name} responds again, and the rollout of {subject} goes on"),
             )),
             (Some(_), None, false) => Some((
                 EventKind::RolloutResumed,
@@ -200,11 +220,16 @@ impl Transaction<'_> {
         rollout.since_ms = self.now;
     }
 
-    fn fail(&mut self, rollout: &mut Rollout, reason: Reason) {
+    fn fail(&mut self, rollout: &mut Rollout, reason: Reason, is_judgement: bool) {
         let subject = rollout.subject();
         let has_begun = rollout.phase != Phase::Preparing;
         let is_aborted = matches!(reason, Reason::Aborted { .. });
-        rollout.barred |= rollout.change == Change::Version && reason.bars_content();
+        let bars = if self.state.has_judge_options() {
+            is_judgement
+        } else {
+            reason.bars_content()
+        };
+        rollout.barred |= rollout.change == Change::Version && bars;
         if has_begun && !is_aborted && !rollout.goes_back() {
             let text = format!("the rollout of {subject} halted: {reason}");
             self.tell(rollout, EventKind::RolloutHalted, text);
@@ -252,29 +277,68 @@ impl Transaction<'_> {
         }
     }
 
-    fn retry(
-        &mut self,
-        mut failed: Rollout,
-        by: &str,
-        attended: bool,
-    ) -> Result<Applied, Rejected> {
+    pub(super) fn apply_retry_rollout(&mut self, retry: &Retry) -> Result<Applied, Rejected> {
+        let mut failed = self.rollout(&retry.fleet, retry.id)?;
+        if !failed.allows(Action::Retry) {
+            return Err(not_now(&failed, Action::Retry));
+        }
+        let subject = failed.subject();
+        if !failed.is_latest {
+            return Err(Rejected::RolloutState(format!(
+                "a newer publication followed {subject}, so no retry begins and its options would have no effect: publish the content again with them"
+            )));
+        }
+        if retry.accept {
+            let reason = failed.reason.clone().filter(Reason::is_judgement);
+            let reason = reason.filter(|_| failed.accepted.len() < MAX_ACCEPTED);
+            failed.accepted.push(reason.ok_or_else(|| {
+                Rejected::RolloutState(format!(
+                    "no finding stopped {subject}, so there is none to accept: retry without --accept"
+                ))
+            })?);
+        }
+        let (asked, before) = (&retry.how, &failed.how);
         let how = How {
-            attended,
-            ..failed.how.clone()
+            policy: asked.policy.clone().or(before.policy.clone()),
+            urgent: asked.urgent.clone().or_else(|| {
+                before
+                    .urgent
+                    .clone()
+                    .filter(|_| asked.policy == Policy::default())
+            }),
+            removals_confirmed: asked.removals_confirmed || before.removals_confirmed,
+            attended: asked.attended,
+            ..before.clone()
         };
+        self.retry(failed, &how, &retry.by)
+    }
+
+    fn retry(&mut self, mut failed: Rollout, how: &How, by: &str) -> Result<Applied, Rejected> {
         let (fleet, mut id) = (failed.fleet.clone(), failed.id);
         let again = (failed.is_latest).then_some((failed.change, failed.version, failed.digest));
         match again {
-            Some(_) => self.state.expect_unfrozen(&fleet, &how)?,
+            Some(_) => {
+                self.state.expect_unfrozen(&fleet, how)?;
+                if self.state.has_judge_options() {
+                    self.state.expect_canary(&fleet, failed.change, how)?;
+                }
+            }
             None => {
                 let text = format!("{by} allowed the content of {} again", failed.subject());
                 self.tell(&failed, EventKind::RolloutResumed, text);
             }
         }
         failed.barred = false;
+        self.inherit_judge_options(&failed);
+        let mut accepted = failed.accepted.clone();
+        accepted.retain(|it| it.is_judgement() && self.state.has_judge_options());
         self.keep_rollout(failed);
         if let Some(what) = again {
-            id = self.begin_rollout(&fleet, what, &how, by);
+            id = self.begin_rollout(&fleet, what, how, by);
+            if !accepted.is_empty() {
+                let begun = self.rollout(&fleet, id)?;
+                self.keep_rollout(Rollout { accepted, ..begun });
+            }
         }
         Ok(Applied::Rollout { id })
     }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use super::{ClusterState, Transaction, plural};
+use crate::rollout::effective_policy;
 use crate::{
-    Applied, Change, Digest, EventKind, FleetName, GatewayKind, How, NodeId, Phase, Publication,
-    Reason, RecordKey, Rejected, Rollout, VersionHistory, VersionStatus, plan_batches,
+    Applied, Change, Digest, EventKind, FleetName, GatewayKind, How, JudgeOptions, NodeId,
+    OnFailure, Phase, Publication, Reason, RecordKey, Rejected, Rollout, VersionHistory,
+    VersionStatus, plan_batches,
 };
 
 /// Of each fleet. Up to half of them are kept beyond their turn, because their content is refused.
@@ -45,7 +47,12 @@ impl ClusterState {
     }
 
     /// Whether a publication goes to all nodes at once, or why it goes nowhere.
-    fn goes_at_once(&self, asked: &Publication, how: &How) -> Result<bool, Rejected> {
+    fn goes_at_once(
+        &self,
+        asked: &Publication,
+        how: &How,
+        options: &JudgeOptions,
+    ) -> Result<bool, Rejected> {
         let fleet = &asked.fleet;
         let completed = self.version(fleet, self.serving_version(fleet));
         let has_served = |number| {
@@ -65,7 +72,8 @@ impl ClusterState {
         // What failed on requests for the endpoints that it removes is another matter once that is confirmed.
         let is_excused = |it: &Rollout| {
             let is_new = how.removals_confirmed && !it.how.removals_confirmed;
-            is_new && matches!(it.reason, Some(Reason::ClientErrors { .. }))
+            (is_new && matches!(it.reason, Some(Reason::ClientErrors { .. })))
+                || self.overrides_bar(it, how, options)
         };
         let failed = (self.rollouts(fleet)).find(|it| it.barred && it.digest == asked.digest);
         if let Some(failed) = failed.filter(|it| !is_excused(it)) {
@@ -80,7 +88,7 @@ impl ClusterState {
             });
         }
         self.expect_unfrozen(fleet, how)?;
-        self.expect_label(fleet, &how.policy)?;
+        self.expect_canary(fleet, Change::Version, how)?;
         let is_staged = self.policy(fleet).is_some()
             || how.wants_stages()
             || self.latest_rollout(fleet).is_some_and(|it| !it.is_over());
@@ -88,17 +96,31 @@ impl ClusterState {
         Ok(completed.is_none() || !is_staged)
     }
 
-    /// Publishing the content of a running rollout again must not skip that rollout's canary, windows or approval.
-    fn inherit_options(&self, asked: &Publication, how: &How) -> How {
-        let running = self.latest_rollout(&asked.fleet).filter(|it| {
-            it.change == Change::Version && it.is_under_way() && it.digest == asked.digest
-        });
-        let running = running.filter(|_| self.tracks_serving() && how.urgent.is_none());
-        let inherited = running.map(|it| it.how.policy.clone()).unwrap_or_default();
-        How {
-            policy: how.policy.clone().or(inherited),
-            ..how.clone()
-        }
+    /// Whether a publisher has reacted to a failure. A pipeline that merely runs again has the same options as before.
+    fn overrides_bar(&self, failed: &Rollout, how: &How, asked: &JudgeOptions) -> bool {
+        let halts = |it: &How| it.policy.on_failure == Some(OnFailure::Halt);
+        let (before, now) = (
+            self.judge_options(failed),
+            self.complete_options(&failed.fleet, asked),
+        );
+        let is_judged_otherwise = now.settings != before.settings
+            || now.expected.iter().any(|it| !before.expected.contains(it));
+        let has_finding = failed.reason.as_ref().and_then(Reason::finding).is_some();
+        self.has_judge_options()
+            && (how.urgent.is_some()
+                || (halts(how) && !halts(&failed.how))
+                || (has_finding && is_judged_otherwise))
+    }
+
+    pub(super) fn expect_canary(
+        &self,
+        fleet: &FleetName,
+        change: Change,
+        how: &How,
+    ) -> Result<(), Rejected> {
+        self.expect_label(fleet, &how.policy)?;
+        let canary = effective_policy(self, (fleet, change), how).canary;
+        canary.map_or(Ok(()), |it| self.expect_selected(fleet, &it))
     }
 }
 
@@ -109,7 +131,7 @@ impl Transaction<'_> {
         how: &How,
     ) -> Result<Applied, Rejected> {
         let fleet = &asked.fleet;
-        let at_once = self.state.goes_at_once(asked, how)?;
+        let at_once = self.state.goes_at_once(asked, how, &self.judge_options)?;
         self.state.expect_parent(asked)?;
         let mut history = VersionHistory {
             status: VersionStatus::Staged,
@@ -122,7 +144,8 @@ impl Transaction<'_> {
             let (number, _) = self.add_published(asked);
             self.store_history(fleet, number, history);
             let what = (Change::Version, number, asked.digest);
-            let how = &self.state.inherit_options(asked, how);
+            let how = &self.inherit_options(asked, how);
+            self.lift_bars(fleet, asked.digest);
             return Ok(Applied::RollingOut {
                 number,
                 digest: asked.digest,
@@ -145,6 +168,33 @@ impl Transaction<'_> {
             digest: asked.digest,
             generation,
         })
+    }
+
+    /// Publishing the content of a running rollout again must not skip that rollout's canary, windows or approval.
+    fn inherit_options(&mut self, asked: &Publication, how: &How) -> How {
+        let running = self.state.latest_rollout(&asked.fleet).filter(|it| {
+            it.change == Change::Version && it.is_under_way() && it.digest == asked.digest
+        });
+        let running = running.filter(|_| self.state.tracks_serving() && how.urgent.is_none());
+        let Some(running) = running.cloned() else {
+            return how.clone();
+        };
+        self.inherit_judge_options(&running);
+        How {
+            policy: how.policy.clone().or(running.how.policy.clone()),
+            ..how.clone()
+        }
+    }
+
+    /// From here on the new attempt decides about this content.
+    fn lift_bars(&mut self, fleet: &FleetName, digest: Digest) {
+        let barred = self.state.rollouts(fleet);
+        let barred = barred.filter(|it| it.barred && it.digest == digest);
+        let barred = barred.filter(|_| self.state.has_judge_options());
+        for mut rollout in barred.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
+            rollout.barred = false;
+            self.keep_rollout(rollout);
+        }
     }
 
     /// The rollouts' part in a version that goes to all nodes at once. Who goes back has a reason, which a repeated pipeline must not undo.
@@ -174,7 +224,8 @@ impl Transaction<'_> {
     ) -> Result<Applied, Rejected> {
         self.state.expect_fleet(fleet)?;
         self.state.expect_unfrozen(fleet, how)?;
-        self.state.expect_label(fleet, &how.policy)?;
+        let change = gateway.map_or(Change::Restart, Change::Gateway);
+        self.state.expect_canary(fleet, change, how)?;
         if let Some(other) = self.state.latest_rollout(fleet).filter(|it| !it.is_over()) {
             return Err(Rejected::RolloutState(format!(
                 "{} is still being rolled out: wait for it, or end it with `{}`",
@@ -187,7 +238,6 @@ impl Transaction<'_> {
             let text = format!("fleet {fleet} has no version yet: publish one first");
             return Err(Rejected::RolloutState(text));
         };
-        let change = gateway.map_or(Change::Restart, Change::Gateway);
         let id = self.begin_rollout(fleet, (change, number, version.digest), how, by);
         Ok(Applied::Rollout { id })
     }
@@ -245,6 +295,7 @@ impl Transaction<'_> {
         if let Some(before) = before {
             self.supersede(before, &rollout.subject());
         }
+        self.store_judge_options(&rollout);
         self.tell(&rollout, EventKind::RolloutStarted, beginning(&rollout));
         self.keep_rollout(rollout);
         self.keep_few_rollouts(fleet);
@@ -280,6 +331,9 @@ impl Transaction<'_> {
     }
 
     pub(super) fn forget_rollout(&mut self, fleet: &FleetName, id: u64) {
+        if (self.state.rollout_judges.remove(&(fleet.clone(), id))).is_some() {
+            self.changed(RecordKey::RolloutJudge(fleet.clone(), id));
+        }
         self.state.rollouts.remove(&(fleet.clone(), id));
         self.changed(RecordKey::Rollout(fleet.clone(), id));
     }

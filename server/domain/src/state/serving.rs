@@ -3,7 +3,7 @@
 //! The newest version is only the parent of the next publication: it may be on a canary, rolled back or refused. Everything that
 //! compares, edits, rolls back or advises uses the serving version, which is also the one that a new node gets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{ClusterState, Transaction};
@@ -54,7 +54,8 @@ impl ClusterState {
         (replaced.digest != self.version(fleet, number)?.digest).then_some(replaced.number)
     }
 
-    /// The versions that a rollback may choose by itself, newest first: other content than the serving one, never rolled back.
+    /// The versions that a rollback may choose by itself, newest first: other content than the serving one, never rolled back,
+    /// and not refused by half of the nodes.
     pub fn rollback_candidates<'s>(
         &'s self,
         fleet: &'s FleetName,
@@ -68,8 +69,29 @@ impl ClusterState {
             if status == VersionStatus::RolledBack || is_refused_rollback {
                 excluded.insert(version.digest);
             }
-            status.is_accepted() && version.has_document() && !excluded.contains(&version.digest)
+            status.is_accepted()
+                && version.has_document()
+                && !excluded.contains(&version.digest)
+                && !self.was_widely_refused(fleet, version.number)
         })
+    }
+
+    /// By each node's last response to the version, as far as the events still show.
+    fn was_widely_refused(&self, fleet: &FleetName, number: u64) -> bool {
+        let mut responses = BTreeMap::new();
+        for event in self.events().filter(|it| it.version == Some(number)) {
+            let is_response = matches!(
+                event.kind,
+                EventKind::VersionRefused | EventKind::VersionApplied
+            );
+            if is_response && event.fleet.as_ref() == Some(fleet) {
+                responses.entry(event.subject_id).or_insert(event.kind);
+            }
+        }
+        let refusals = responses
+            .values()
+            .filter(|it| **it == EventKind::VersionRefused);
+        !responses.is_empty() && 2 * refusals.count() >= responses.len()
     }
 
     /// Whether a node without a seat may stay on this version. It gets no new versions, but it follows every way back.

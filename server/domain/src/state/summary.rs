@@ -49,6 +49,11 @@ impl Summary {
         now: Millis,
     ) -> Self {
         match (command, applied) {
+            (Command::WithJudgeOptions { options, command }, _) => {
+                self = self.after(state, command, applied, now);
+                let done = self.after.map(|it| it + "; ").unwrap_or_default();
+                self.after = Some(format!("{done}{options}"));
+            }
             (_, Applied::Published { number, .. } | Applied::RollingOut { number, .. }) => {
                 self.subject = format!("v{number}");
                 let version = command
@@ -226,6 +231,35 @@ fn before_of_rollouts(state: &ClusterState, command: &Command) -> Summary {
             Summary::new(&format!("{}-rollout", action.verb()), subject)
                 .fleet(fleet)
                 .before(rollout.and_then(|it| Some(it.reason.as_ref()?.to_string())))
+        }
+        Command::WithJudgeOptions { command, .. } => before(state, command),
+        Command::RetryRollout(retry) => {
+            let rollout = state.rollout(&retry.fleet, retry.id);
+            let subject = rollout.map(|it| it.subject()).unwrap_or_default();
+            let accepted = if retry.accept {
+                "accepts the finding"
+            } else {
+                "a new attempt"
+            };
+            Summary::new("retry-rollout", subject)
+                .fleet(&retry.fleet)
+                .before(rollout.and_then(|it| Some(it.reason.as_ref()?.to_string())))
+                .then(accepted.to_owned() + &urgent(&retry.how))
+        }
+        Command::SetJudgeSettings {
+            fleet, settings, ..
+        } => of_fleet("set-policy", fleet)
+            .before(Some(state.fleet_judge(fleet).settings.describe()))
+            .then(settings.describe()),
+        Command::SetExternalCheck {
+            fleet, name, check, ..
+        } => {
+            let action = if check.is_some() {
+                "set-check"
+            } else {
+                "remove-check"
+            };
+            Summary::new(action, name).fleet(fleet)
         }
         command => before_of_nodes(state, command),
     }

@@ -4,8 +4,8 @@ use uuid::Uuid;
 
 use super::ClusterState;
 use crate::{
-    Applied, Event, EventKind, FleetName, LogEntry, Millis, NodeRecord, Outcome, RecordKey,
-    Rejected, Topic, topic::Topics,
+    Applied, Event, EventKind, FleetName, JudgeOptions, LogEntry, Millis, NodeRecord, Outcome,
+    RecordKey, Rejected, Topic, topic::Topics,
 };
 
 /// Newest events kept for history and for resuming the stream.
@@ -24,6 +24,8 @@ pub(super) struct Transaction<'a> {
     touched: Topics,
     /// The caller's own part of the idempotency key that the command came under.
     pub(super) key: Option<String>,
+    /// For the rollout that the command begins, if it does.
+    pub(super) judge_options: JudgeOptions,
 }
 
 impl<'a> Transaction<'a> {
@@ -37,6 +39,7 @@ impl<'a> Transaction<'a> {
             changed: vec![RecordKey::Meta],
             touched: Topics::default(),
             key: None,
+            judge_options: JudgeOptions::default(),
         };
         tx.advance_clock(&entry.command);
         tx

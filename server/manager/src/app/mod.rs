@@ -83,10 +83,7 @@ fn start(app: &App, ports: Ports) -> JoinSet<anyhow::Result<()>> {
     }
     tasks.spawn(control::run(app.control.clone()));
     tasks.spawn(control::stay_reachable(app.control.clone()));
-    tasks.spawn(control::drive_rollouts(
-        app.nodes.clone(),
-        http::removed_endpoints,
-    ));
+    tasks.spawn(control::drive_rollouts(app.nodes.clone(), http::impact));
     let judge = api.clone();
     let alarms = Arc::new(move |view: &_| http::all_alarms(&judge, view));
     tasks.spawn(control::report_troubles(group(), alarms, stop()));

@@ -8,6 +8,7 @@ mod issue;
 mod kubernetes_secret;
 mod manual;
 mod offline;
+mod ownership;
 mod snapshot;
 mod user;
 

@@ -82,7 +82,8 @@ impl Recover {
             .parse()
             .with_context(|| format!("{group_id:?} is not a group id; nothing was changed"))?;
         let (dir, by) = (&settings.data_dir, user::name());
-        let founded = krakend_raft::recover(dir, group_id, &by, clock::now_ms()).await?;
+        let recover = krakend_raft::recover(dir, group_id, &by, clock::now_ms());
+        let founded = super::ownership::keeping_owner(dir, recover).await??;
         tell("recovered", &founded, &settings, output)
     }
 }

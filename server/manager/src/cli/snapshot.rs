@@ -222,6 +222,7 @@ pub async fn restore(
         by: user::name(),
         now_ms: clock::now_ms(),
     };
-    let founded = krakend_raft::restore(contents, file, &settings.data_dir, order).await?;
+    let restore = krakend_raft::restore(contents, file, &settings.data_dir, order);
+    let founded = super::ownership::keeping_owner(&settings.data_dir, restore).await??;
     offline::tell("restored", &founded, &settings, output)
 }

@@ -1,5 +1,6 @@
 //! The control loops: only the leader runs them, and all they do is propose.
 
+mod check_runner;
 mod clocks;
 mod left_out;
 mod members;

@@ -7,11 +7,12 @@ use std::{
 };
 
 use krakend_domain::{
-    ClusterState, Command, Evidence, FleetName, Judgement, Member, Millis, NodeId, NodeState,
-    Phase, Rollout, Seen, Step, Topic, VersionRecord, next_step,
+    Change, ClusterState, Command, Evidence, FleetName, History, Impact, Judgement, Member, Millis,
+    NodeId, NodeState, Phase, Rollout, Seen, Step, Topic, VersionRecord, next_step,
 };
 use tokio::task::JoinSet;
 
+use super::check_runner::CheckRunner;
 use crate::{
     clock,
     nodes::{NodePort, prepare},
@@ -25,11 +26,11 @@ const REST: Duration = Duration::from_secs(2);
 const PREPARING_AT_ONCE: usize = 64;
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
-/// The endpoints, by path and method, that the first version has and the second has not.
-pub type RemovedEndpoints = fn(&VersionRecord, &VersionRecord) -> BTreeSet<(String, String)>;
+/// Compares the documents of the serving version and the new one.
+pub type ReadImpact = fn(&VersionRecord, &VersionRecord, Change) -> Impact;
 
 /// Runs until the manager stops.
-pub async fn drive_rollouts(port: Arc<NodePort>, removed: RemovedEndpoints) -> anyhow::Result<()> {
+pub async fn drive_rollouts(port: Arc<NodePort>, read_impact: ReadImpact) -> anyhow::Result<()> {
     let me = port.group.identity().manager_id;
     let mut leadership = port.group.leadership();
     let mut fleets = port.watch.receiver(Topic::Fleets);
@@ -50,7 +51,7 @@ pub async fn drive_rollouts(port: Arc<NodePort>, removed: RemovedEndpoints) -> a
             let term = term.get_or_insert_with(|| Term {
                 number: view.term,
                 since_ms: clock::decide_ms(&view.state),
-                removed,
+                read_impact,
                 drivers: BTreeMap::new(),
             });
             term.turn(&port, &view.state).await;
@@ -70,7 +71,7 @@ pub async fn drive_rollouts(port: Arc<NodePort>, removed: RemovedEndpoints) -> a
 struct Term {
     number: u64,
     since_ms: Millis,
-    removed: RemovedEndpoints,
+    read_impact: ReadImpact,
     drivers: BTreeMap<(FleetName, u64), Driver>,
 }
 
@@ -82,7 +83,9 @@ struct Driver {
     answers: JoinSet<(NodeId, Result<Option<String>, String>)>,
     /// Nodes whose trouble with the preparation is in the log.
     told: BTreeSet<NodeId>,
-    removed: Option<Arc<BTreeSet<(String, String)>>>,
+    impact: Option<Impact>,
+    history: History,
+    checks: CheckRunner,
     judgement: Option<Judgement>,
 }
 
@@ -104,7 +107,9 @@ impl Term {
             let mut driver = before.remove(&key).unwrap_or_default();
             driver.prepare(port, state, rollout);
             self.judge(&mut driver, port, state, rollout).await;
+            driver.checks.poll(state, rollout, clock::decide_ms(state));
             let seen = Seen {
+                checks: driver.checks.results(),
                 prepared: &driver.prepared,
                 judgement: driver.judgement.as_ref(),
                 leading_since_ms: self.since_ms,
@@ -132,32 +137,43 @@ impl Term {
             let mut all = port.sessions.rollouts.evidence();
             let evidence = all.entry(rollout.fleet.clone()).or_insert_with(|| {
                 driver.judgement = None;
-                Evidence::begin(rollout, self.since_ms)
+                Evidence::begin(state, rollout, self.since_ms)
             });
             let now = clock::decide_ms(state);
-            evidence.admit(rollout, now);
+            evidence.admit(state, rollout, now);
             if !evidence.advance(state, now) {
                 return;
             }
             evidence.clone()
         };
         let (state, rollout) = (state.clone(), rollout.clone());
-        let (known, read) = (driver.removed.clone(), self.removed);
+        let live = port.sessions.last_minutes.steps_of(&rollout.fleet);
+        let (impact, mut history) = (driver.impact.take(), std::mem::take(&mut driver.history));
+        let read_impact = self.read_impact;
         let judged = tokio::task::spawn_blocking(move || {
-            let removed = known.unwrap_or_else(|| {
+            let impact = impact.unwrap_or_else(|| {
                 let version = |number| state.version(&rollout.fleet, number);
                 let both = version(rollout.from).zip(version(rollout.version));
-                let both = both.filter(|_| rollout.how.removals_confirmed);
-                Arc::new(both.map(|(old, new)| read(old, new)).unwrap_or_default())
+                both.map_or_else(Impact::default, |(old, new)| {
+                    read_impact(old, new, rollout.change)
+                })
             });
-            (evidence.judge(&state, &rollout, &removed), removed)
+            history.update(&state, &rollout, live.as_ref());
+            (
+                evidence.judge(&state, &rollout, &history, &impact),
+                impact,
+                history,
+            )
         });
         // A panic there is in the log; without a judgement nothing passes.
-        (driver.judgement, driver.removed) = judged.await.ok().unzip();
+        driver.judgement = judged.await.ok().map(|(judgement, impact, history)| {
+            (driver.impact, driver.history) = (Some(impact), history);
+            judgement
+        });
     }
 
     async fn take(&self, port: &NodePort, rollout: &Rollout, step: Step) {
-        let failure = match &step {
+        let failure = match step.without_details() {
             Step::Fail(reason, _) => Some(reason.to_string()),
             _ => None,
         };

@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Alarms quote paths and reasons of any length.
 const MAX_MESSAGE_CHARS: usize = 1_000;
 /// These begin and end with events of their own.
-const HAVE_EVENTS: [&str; 8] = [
+const HAVE_EVENTS: [&str; 10] = [
     "backup-failing",
     "clock-held",
     "clock-off",
@@ -26,6 +26,8 @@ const HAVE_EVENTS: [&str; 8] = [
     "license-unverified",
     "rollout-halted",
     "rollout-paused",
+    "rollout-regressed",
+    "rollout-rolled-back",
 ];
 
 /// Finds all alarms. That may compute for a while.

@@ -1,8 +1,11 @@
 //! What is different between two KrakenD documents, as an operator says it. Pure: documents in, changes out.
 
 mod bundle;
+mod declarable;
 mod endpoints;
+mod files;
 mod hider;
+mod impact;
 mod text;
 mod values;
 
@@ -12,7 +15,10 @@ mod tests;
 use krakend_api::{ChangeKind, ConfigurationChange};
 use serde_json::Value;
 
+pub use declarable::declarable;
+pub use files::{file_diffs, list_lines};
 pub use hider::hide;
+pub use impact::impact;
 pub use text::unified;
 
 /// A structural difference.

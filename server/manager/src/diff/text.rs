@@ -11,7 +11,15 @@ const WITHIN: Duration = Duration::from_secs(2);
 
 /// Unified diff of the indented documents with sorted keys. Empty where nothing differs.
 pub fn unified(old: &Value, new: &Value, names: (&str, &str), context: Option<usize>) -> String {
-    let (old, new) = (pretty(old), pretty(new));
+    unified_text(&pretty(old), &pretty(new), names, context)
+}
+
+pub(super) fn unified_text(
+    old: &str,
+    new: &str,
+    names: (&str, &str),
+    context: Option<usize>,
+) -> String {
     if old == new {
         return String::new();
     }
@@ -20,7 +28,7 @@ pub fn unified(old: &Value, new: &Value, names: (&str, &str), context: Option<us
         _ => 3,
     };
     let mut config = similar::TextDiff::configure();
-    let diff = config.timeout(WITHIN).diff_lines(&old, &new);
+    let diff = config.timeout(WITHIN).diff_lines(old, new);
     let mut text = diff.unified_diff();
     text.context_radius(context.unwrap_or(whole));
     text.header(names.0, names.1).to_string()

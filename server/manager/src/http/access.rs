@@ -246,8 +246,11 @@ impl Caller {
         let Some(scope) = self.scope.as_ref().filter(|it| !it.fleets.is_empty()) else {
             return Ok(());
         };
-        let fleet = match command.plain() {
+        let fleet = match command.without_options() {
+            Command::RetryRollout(retry) => Some(&retry.fleet),
             Command::SetPolicy { fleet, .. }
+            | Command::SetJudgeSettings { fleet, .. }
+            | Command::SetExternalCheck { fleet, .. }
             | Command::SetFreeze { fleet, .. }
             | Command::BeginRollout { fleet, .. }
             | Command::SteerRollout { fleet, .. } => Some(fleet),

@@ -1,5 +1,6 @@
 mod admission;
 mod judge;
+mod precondition;
 mod unchanged;
 
 use std::sync::Arc;
@@ -8,12 +9,12 @@ use axum::{
     Json,
     body::Bytes,
     extract::{Path, Query, State},
-    http::{HeaderMap, HeaderValue, StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
 use krakend_domain::{
-    Applied, ClusterState, Digest, FleetName, How, Publication, Rejected, Role, Topic,
+    Applied, ClusterState, Digest, FleetName, How, JudgeOptions, Publication, Rejected, Role, Topic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -29,7 +30,10 @@ use super::{
     problem::Failure,
     read::{Read, answer, view},
     rollout,
-    staged::how::{self, HowQuery},
+    staged::{
+        how::{self, HowQuery},
+        judge::JudgeQuery,
+    },
     threads::blocking,
     write::{self, Refused, Written},
 };
@@ -37,6 +41,8 @@ use crate::diff;
 
 use admission::AdmissionQuery;
 pub(super) use judge::judged;
+pub(super) use precondition::if_match;
+use precondition::precondition;
 
 /// Largest body that is read; `max_document_bytes` is what is taken, and somewhat less.
 pub const MAX_BODY_BYTES: usize = 17 << 20;
@@ -201,6 +207,7 @@ pub async fn check(
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
     within_limit(&api, &body)?;
+    super::staged::judge::expectations(query.expect.as_deref())?;
     let (report, _) = admission.admit(&api, &fleet, &headers, &body).await?;
     Ok(findings::answer(&report, &query))
 }
@@ -221,6 +228,7 @@ pub async fn check(
         PublishQuery,
         AdmissionQuery,
         HowQuery,
+        JudgeQuery,
         common::IfMatch,
         common::IfNoneMatchAny,
         common::Write,
@@ -234,13 +242,13 @@ pub async fn publish(
     Operator(caller): Operator,
     Path(fleet): Path<String>,
     (Query(query), Query(admission)): (Query<PublishQuery>, Query<AdmissionQuery>),
-    Query(how): Query<HowQuery>,
+    (Query(how), Query(options)): (Query<HowQuery>, Query<JudgeQuery>),
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
     let parent = precondition(&headers)?;
-    let how = how.read(&caller)?;
+    let (how, options) = (how.read(&caller)?, options.read()?);
     within_limit(&api, &body)?;
     if query.message.chars().count() > MAX_TEXT {
         return Err(Failure::bad_request(
@@ -249,7 +257,7 @@ pub async fn publish(
         ));
     }
     let parent_text = parent.map(|parent| parent.to_string()).unwrap_or_default();
-    let special = how::in_request(&how);
+    let special = how::in_request(&how, &options);
     let request: [&[u8]; 6] = [
         b"POST version",
         fleet.as_str().as_bytes(),
@@ -277,25 +285,41 @@ pub async fn publish(
         message: query.message.clone(),
     };
     let asked = (&caller, &headers, request);
-    let files = bundles::files(&body)?;
-    submit(
-        &api,
-        asked,
-        (publication, how, files),
-        findings::told(&report),
-        query.even_if_unchanged,
-    )
-    .await
+    let submission = Submission {
+        publication,
+        how,
+        options,
+        files: bundles::files(&body)?,
+        warnings: findings::told(&report),
+        even_if_unchanged: query.even_if_unchanged,
+    };
+    submit(&api, asked, submission).await
+}
+
+/// A publication that has passed its checks.
+pub(super) struct Submission {
+    pub publication: Publication,
+    pub how: How,
+    pub options: JudgeOptions,
+    pub files: Option<Vec<Digest>>,
+    pub warnings: api::Checked,
+    pub even_if_unchanged: bool,
 }
 
 /// Proposes a publication, in pieces where it is large.
 pub(super) async fn submit(
     api: &Api,
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
-    (publication, how, files): (Publication, How, Option<Vec<Digest>>),
-    warnings: api::Checked,
-    even_if_unchanged: bool,
+    submission: Submission,
 ) -> Result<Response, Failure> {
+    let Submission {
+        publication,
+        how,
+        options,
+        files,
+        warnings,
+        even_if_unchanged,
+    } = submission;
     let (fleet, parent) = (publication.fleet.clone(), publication.parent);
     let digest = publication.digest;
     let is_newest = |state: &ClusterState| {
@@ -318,7 +342,8 @@ pub(super) async fn submit(
         .await?
         .with(api, how, files);
     let upload = prepared.upload();
-    let written = write::submit(api, caller, headers, request, prepared.command).await;
+    let command = prepared.command.with_judge_options(options);
+    let written = write::submit(api, caller, headers, request, command).await;
     // Also after a success: a repeated request is answered without using its pieces.
     large::discard(api, upload).await;
     match written {
@@ -397,34 +422,6 @@ pub(super) fn existing(state: &ClusterState, fleet: &FleetName) -> Result<(), Fa
     }
 }
 
-/// `If-None-Match: *` for the first version, `If-Match: "<digest>"` for every other.
-fn precondition(headers: &HeaderMap) -> Result<Option<Digest>, Failure> {
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
-        (None, Some("*")) => Ok(None),
-        (Some(_), None) => if_match(headers),
-        (None, None) => Err(Failure::new(
-            StatusCode::PRECONDITION_REQUIRED,
-            "precondition-required",
-            "name the version that you started from: `If-Match` with the ETag of `GET /v1/fleets/{fleet}/versions`, or `If-None-Match: *` for a fleet's first version",
-        )),
-        _ => Err(Failure::bad_request(
-            "bad-precondition",
-            "send either `If-Match: \"<digest>\"` or `If-None-Match: *`, not both",
-        )),
-    }
-}
-
-/// The version that `If-Match` names, if there is one.
-pub(super) fn if_match(headers: &HeaderMap) -> Result<Option<Digest>, Failure> {
-    let given = headers.get(header::IF_MATCH).map(HeaderValue::to_str);
-    let Some(etag) = given else { return Ok(None) };
-    let wrong = |error: String| Failure::bad_request("bad-if-match", error);
-    let etag = etag.map_err(|error| wrong(format!("If-Match: {error}")))?;
-    let digest = conditional::digest_in(etag).parse().map(Some);
-    digest.map_err(|error: krakend_domain::DigestError| wrong(format!("If-Match {etag}: {error}")))
-}
-
 pub(super) fn within_limit(api: &Api, body: &[u8]) -> Result<(), Failure> {
     let limit = api.settings.max_document_bytes;
     if body.len() <= limit {
@@ -476,16 +473,4 @@ fn explain_stale(
         failure.0.changes.truncate(MAX_CHANGES);
     }
     failure
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_publication_without_a_precondition_is_refused_with_428() {
-        let failure = precondition(&HeaderMap::new()).expect_err("refused");
-        assert_eq!(failure.0.status, 428);
-        assert!(failure.0.detail.contains("If-None-Match"));
-    }
 }

@@ -10,8 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
+use krakend_bundle::FileRef;
 use krakend_domain::{
-    ClusterState, Digest, FleetName, How, Publication, Role, Topic, VersionRecord,
+    ClusterState, Digest, FleetName, How, JudgeOptions, Publication, Role, Topic, VersionRecord,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -86,10 +87,18 @@ pub async fn between(
         .unwrap_or_else(|| view.state.replaced_version(&fleet, to.min(newest)));
     let old = document_of(&view.state, &fleet, from)?;
     let new = document_of(&view.state, &fleet, to)?;
-    let hidden = caller.role == Role::Viewer || query.secrets == Secrets::Hidden;
-    let names = (format!("v{from}"), format!("v{to}"));
-    let diff = compare(&fleet, (from, old), (to, new), (&names.0, &names.1), hidden).await?;
-    Ok(answer(&view, diff))
+    let request = DiffRequest {
+        state: view.state.clone(),
+        fleet,
+        from,
+        to: Some(to),
+        hides_secrets: caller.role == Role::Viewer || query.secrets == Secrets::Hidden,
+        shows_files: caller.role != Role::Viewer,
+    };
+    Ok(answer(
+        &view,
+        blocking(move || request.compare(old, new)).await?,
+    ))
 }
 
 /// What publishing a document would change
@@ -134,40 +143,69 @@ pub async fn against(
         .from
         .unwrap_or_else(|| view.state.serving_version(&fleet));
     let old = document_of(&view.state, &fleet, from)?;
-    let name = format!("v{from}");
-    let names = (name.as_str(), "the document");
-    let hidden = query.secrets == Secrets::Hidden;
-    let diff = compare(&fleet, (from, old), (0, new), names, hidden).await?;
+    let request = DiffRequest {
+        state: view.state.clone(),
+        fleet,
+        from,
+        to: None,
+        hides_secrets: query.secrets == Secrets::Hidden,
+        shows_files: true,
+    };
+    let diff = blocking(move || request.compare(old, new)).await?;
     Ok((labels(&view), Json(diff)).into_response())
 }
 
-/// Comparing is work: it gets a thread on which nobody waits.
-async fn compare(
-    fleet: &FleetName,
-    (from, mut old): (u64, Value),
-    (to, mut new): (u64, Value),
-    names: (&str, &str),
-    hidden: bool,
-) -> Result<api::ConfigurationDiff, Failure> {
-    let fleet = fleet.to_string();
-    let names = (names.0.to_owned(), names.1.to_owned());
-    blocking(move || {
-        if hidden {
+/// Two documents to compare, and how much of them the caller may see.
+struct DiffRequest {
+    state: ClusterState,
+    fleet: FleetName,
+    from: u64,
+    /// `None` for a document that is not published.
+    to: Option<u64>,
+    hides_secrets: bool,
+    shows_files: bool,
+}
+
+impl DiffRequest {
+    /// Takes long for large documents.
+    fn compare(&self, mut old: Value, mut new: Value) -> api::ConfigurationDiff {
+        let declarable = diff::declarable(&old, &new);
+        let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.text_of(file));
+        if self.hides_secrets {
             diff::hide(&mut old, &mut new);
         }
-        let difference = diff::structural(&old, &new);
+        let mut difference = diff::structural(&old, &new);
+        diff::list_lines(&mut difference.changes, &files);
+        let new_name = self.to.map_or("the document".into(), |it| format!("v{it}"));
         api::ConfigurationDiff {
-            fleet,
-            from,
-            to,
+            fleet: self.fleet.to_string(),
+            from: self.from,
+            to: self.to.unwrap_or(0),
             endpoints_added: difference.endpoints_added,
             endpoints_changed: difference.endpoints_changed,
             endpoints_removed: difference.endpoints_removed,
             changes: difference.changes,
-            unified: diff::unified(&old, &new, (&names.0, &names.1), None),
+            unified: diff::unified(&old, &new, (&format!("v{}", self.from), &new_name), None),
+            files,
+            declarable: if self.from == 0 {
+                Vec::new()
+            } else {
+                declarable
+            },
         }
-    })
-    .await
+    }
+
+    fn text_of(&self, file: &FileRef) -> Option<String> {
+        let stored = self.state.file(&self.fleet, &file.sha256.parse().ok()?);
+        let stored = stored.filter(|_| self.shows_files)?;
+        let bytes = zstd::bulk::decompress(&stored.body, file.bytes as usize).ok()?;
+        let text = String::from_utf8(bytes).ok()?;
+        Some(if self.hides_secrets {
+            krakend_redact::without_secrets(&text)
+        } else {
+            text
+        })
+    }
 }
 
 fn newest(state: &ClusterState, fleet: &FleetName) -> Result<u64, Failure> {
@@ -242,7 +280,15 @@ pub async fn rollback(
     let (caller, to) = (caller.doing("rollback"), asked.to);
     let asked = (&caller, &headers, &request[..]);
     let files = (api.group).look(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
-    configuration::submit(&api, asked, (publication, how, files), told, false).await
+    let submission = configuration::Submission {
+        publication,
+        how,
+        options: JudgeOptions::default(),
+        files,
+        warnings: told,
+        even_if_unchanged: false,
+    };
+    configuration::submit(&api, asked, submission).await
 }
 
 async fn prepare_rollback(

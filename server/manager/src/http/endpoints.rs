@@ -1,11 +1,8 @@
 //! Which endpoints a version has. Its document is read once.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use krakend_domain::{Digest, Endpoints, VersionRecord};
+use krakend_domain::{Change, Digest, Endpoints, Impact, VersionRecord};
 use krakend_gateway::as_krakend_reads;
 use serde::Deserialize;
 
@@ -54,17 +51,12 @@ impl Known {
     }
 }
 
-/// By path and method: those that `old` has and `new` has not.
-pub fn removed(old: &VersionRecord, new: &VersionRecord) -> BTreeSet<(String, String)> {
-    let (Some(old), Some(new)) = (read(old), read(new)) else {
-        return BTreeSet::new();
-    };
-    let all = old
-        .iter()
-        .flat_map(|(path, methods)| methods.iter().map(move |it| (path, it)));
-    let gone = all.filter(|(path, method)| new.get(*path).is_none_or(|it| !it.contains(*method)));
-    gone.map(|(path, method)| (path.clone(), method.clone()))
-        .collect()
+/// Assumes that anything may have changed if a document cannot be read.
+pub fn impact(old: &VersionRecord, new: &VersionRecord, change: Change) -> Impact {
+    match (document(old), document(new)) {
+        (Ok(old), Ok(new)) => crate::diff::impact(&old, &new, change),
+        _ => Impact::default(),
+    }
 }
 
 /// As nodes name them in their statistics.

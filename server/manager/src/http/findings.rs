@@ -23,6 +23,8 @@ pub struct CheckQuery {
     #[serde(default)]
     #[param(default = false)]
     summary: bool,
+    /// The findings that the publication will declare, separated by commas; refused if one cannot be read
+    pub expect: Option<String>,
 }
 
 /// The report with what one of the fleet's own KrakenDs says.

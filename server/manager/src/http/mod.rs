@@ -90,7 +90,7 @@ use crate::{
 
 use staged::policy;
 
-pub use endpoints::removed as removed_endpoints;
+pub use endpoints::impact;
 pub use group::all_alarms;
 pub use known::answer as answer_known;
 pub use last_minutes::answer as answer_last_minutes;
@@ -261,6 +261,11 @@ fn routes() -> Vec<Route> {
         (
             "/v1/fleets/{fleet}/policy",
             get(policy::show).put(policy::set).delete(policy::remove),
+        ),
+        ("/v1/fleets/{fleet}/policy/judge", put(staged::judge::set)),
+        (
+            "/v1/fleets/{fleet}/policy/checks/{name}",
+            put(staged::checks::set).delete(staged::checks::remove),
         ),
         (
             "/v1/fleets/{fleet}/freeze",

@@ -2,6 +2,7 @@
 
 use std::{
     borrow::Cow,
+    cmp::Ordering,
     collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
@@ -14,7 +15,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AppliedVersion, ClusterState, FleetName, Millis, NodeRecord, NodeState, Phase, Reason, Topic,
+    AppliedVersion, ClusterState, Millis, NodeRecord, NodeState, Phase, Reason, Topic,
     VersionRecord, VersionStatus,
 };
 use krakend_raft::StateView;
@@ -133,12 +134,14 @@ pub async fn show(
 }
 
 async fn with_seat_waiters(api: &Api, mut rollout: api::Rollout) -> api::Rollout {
-    let waiters = super::known::seat_waiters(api).await.into_iter();
-    let lacks_it = |(fleet, version): &(FleetName, u64)| {
-        fleet.as_str() == rollout.fleet && *version < rollout.version
-    };
-    let without = waiters.filter(|it| it.serves.as_ref().is_some_and(lacks_it));
-    rollout.waiting_for_seat = without.map(|it| it.name).collect();
+    for waiter in super::known::seat_waiters(api).await {
+        let serves = waiter.serves.filter(|it| it.0.as_str() == rollout.fleet);
+        match serves.map(|(_, version)| version.cmp(&rollout.version)) {
+            Some(Ordering::Less) => rollout.waiting_for_seat.push(waiter.name),
+            Some(Ordering::Equal) => rollout.sent_without_seat.push(waiter.name),
+            _ => {}
+        }
+    }
     rollout
 }
 
@@ -256,6 +259,7 @@ fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
         nodes,
         staged: staged.map(|it| shown::summary(state, it)),
         waiting_for_seat: Vec::new(),
+        sent_without_seat: Vec::new(),
     }
 }
 

@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::Measure;
 use crate::{
     clock::{self, rfc3339},
+    epoch,
     trust::missing_text,
 };
 
@@ -54,6 +55,10 @@ pub fn own(measure: &Measure) -> Vec<OwnAlarm> {
     if measure.trust.life.is_late(end_ms, now_ms) {
         let text = format!("its certificate expires at {}", rfc3339(end_ms));
         alarms.push(alarm("certificate-expiring", now_ms, text));
+    }
+    let foreign_epoch = |id| measure.sessions.info(id)?.foreign_epoch;
+    if let Some(text) = (measure.group).look(|state| epoch::foreign_nodes(state, foreign_epoch)) {
+        alarms.push(alarm("foreign-nodes", clock::now_ms(), text));
     }
     if let Some(text) = measure.provision.error() {
         alarms.push(alarm("setting-unusable", clock::now_ms(), text));

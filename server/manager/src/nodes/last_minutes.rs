@@ -44,6 +44,10 @@ impl LastMinutes {
         self.lock().as_ref().map(|series| series.steps(query))
     }
 
+    pub fn steps_of(&self, fleet: &FleetName) -> Option<LiveSteps> {
+        self.lock().as_ref().map(|series| series.steps_of(fleet))
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<LiveSeries>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

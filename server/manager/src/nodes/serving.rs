@@ -53,7 +53,8 @@ impl ServingOffer {
     /// For a node without a seat: its first version, and every way back.
     pub async fn update_waiter(&mut self, port: &NodePort, out: &Outgoing) -> Result<(), Status> {
         self.send(port, out).await?;
-        let number = self.version.map_or(0, |it| it.0);
+        let accepted = self.version.filter(|_| !self.has_refused);
+        let number = accepted.map_or(0, |it| it.0);
         port.sessions
             .note_waiter_version(self.node_id, &self.fleet, number);
         Ok(())

@@ -134,6 +134,9 @@ async fn drive(
         ready: hello.ready,
         checks_documents: hello.checks_documents,
         prepares: hello.prepares,
+        foreign_epoch: port
+            .group
+            .look(|state| crate::epoch::foreign_epoch(state, &hello)),
         capabilities: Capability::ALL
             .map(|it| profile.capabilities.contains(it.name()).then_some(it)),
     };

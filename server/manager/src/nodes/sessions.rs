@@ -149,6 +149,8 @@ pub struct SessionInfo {
     pub checks_documents: bool,
     /// Whether it can be asked to prepare, to restart by an order, and to change its gateway.
     pub prepares: bool,
+    /// The epoch of another group whose lease it has, if that makes it reject this group's leases.
+    pub foreign_epoch: Option<u64>,
     /// Those of [`Capability::ALL`] that it announced.
     pub capabilities: [Option<Capability>; Capability::ALL.len()],
 }

@@ -1,6 +1,6 @@
 //! What a node has counted, on its way into the state.
 
-use krakend_domain::{Applied, Command, LiveSample, NodeId, SampleStream};
+use krakend_domain::{Applied, Command, LiveSample, NodeId, ReportedSample, SampleStream};
 use krakend_proto::{
     decode_served_sample, node as wire, node::manager_message::Message as Out, uuid_from,
 };
@@ -89,8 +89,14 @@ async fn record(
                 let last_minutes = &port.sessions.last_minutes;
                 last_minutes.add(&node.fleet, (node_id, stream), &live);
                 if let Some(evidence) = port.sessions.rollouts.evidence().get_mut(&node.fleet) {
-                    for sample in live.iter().zip(served) {
-                        evidence.add((node_id, stream), sample, clock::decide_ms(&state));
+                    for (sample, generation) in live.iter().zip(served) {
+                        let reported = ReportedSample {
+                            node_id,
+                            stream,
+                            sample,
+                            generation,
+                        };
+                        evidence.add(&state, reported, clock::decide_ms(&state));
                     }
                 }
             }

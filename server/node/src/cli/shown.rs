@@ -118,6 +118,7 @@ fn serves(status: &Value) -> String {
     let mut text = match status["applied"]["number"].as_u64() {
         Some(number) => format!("v{number}"),
         None if ready => "the local configuration".into(),
+        None if status["refusal"].is_object() => "nothing, because of the refusal below".into(),
         None => "no configuration yet".into(),
     };
     if !ready {

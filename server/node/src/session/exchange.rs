@@ -156,7 +156,10 @@ impl Exchange<'_> {
         }
         let mut overrides = follower.runtime.overrides().shown();
         overrides.extend(Layout::is_enabled().then(|| ("FC_ENABLE".into(), "1".into())));
+        let group = self.enrolled.group.clone();
         wire::Hello {
+            lease_epoch: group.as_ref().map_or(0, |it| it.epoch),
+            lease_group_id: group.map(|it| it.id).unwrap_or_default(),
             metrics_address: metrics.to_string(),
             store_id: follower.store_id.as_bytes().to_vec().into(),
             name: follower.settings.name.clone(),

@@ -176,6 +176,7 @@ fn kind(key: &RecordKey) -> &'static str {
         | RecordKey::FormerNode(_) => "what is told of nodes",
         RecordKey::Certificate(_) => "certificates",
         RecordKey::Fleet(_) | RecordKey::FleetGateway(_) => "fleets",
+        RecordKey::FleetJudge(_) | RecordKey::RolloutJudge(..) => "judge options",
         RecordKey::Version(..) => "versions",
         RecordKey::RevokedNode(_) => "revoked node",
         RecordKey::VersionHistory(..) => "version history",

@@ -2,7 +2,7 @@
 
 use super::View;
 use super::source::Document;
-use crate::data::api::{self, Failure};
+use crate::data::api;
 use crate::data::browser;
 use crate::data::resource;
 use crate::data::store::{Remote, Store};
@@ -10,7 +10,9 @@ use crate::pure::{clock, format, route, served};
 use crate::ui::cell;
 use crate::ui::control::Segments;
 use crate::ui::diff::{SideBySide, Unified};
-use krakend_api::{ChangeKind, ConfigurationChange, ConfigurationDiff, Statistics, VersionSummary};
+use krakend_api::{
+    ChangeKind, ConfigurationChange, ConfigurationDiff, FileDiff, Statistics, VersionSummary,
+};
 use leptos::prelude::*;
 
 /// What the endpoints of the fleet served.
@@ -86,14 +88,10 @@ pub fn last_day(store: Store, wanted: Signal<bool>) -> Served {
 }
 
 /// The endpoints that a difference takes away, with what they served, for the question before it is published.
-pub async fn removed(
-    fleet: &str,
-    diff: Result<ConfigurationDiff, Failure>,
-) -> Option<(String, String)> {
-    // What is wrong with the document is told when it is published.
-    let diff = diff.ok().filter(removes)?;
+pub async fn removed(fleet: &str, diff: Option<&ConfigurationDiff>) -> Option<(String, String)> {
+    let diff = diff.filter(|it| removes(it))?;
     let told = api::get::<Statistics>(&day(fleet)).await.ok();
-    served::removed(&diff, told.as_ref())
+    served::removed(diff, told.as_ref())
 }
 
 /// Address of what a fleet served in the last 24 hours.
@@ -142,8 +140,13 @@ fn body(
     })
     };
     let unified = diff.unified.clone();
+    let file = |it: &FileDiff| {
+        view! { <div class="diff-heads"><p><code>{it.name.clone()}</code></p></div> <Unified unified=it.unified.clone() /> }.into_any()
+    };
+    let files: Vec<_> = diff.files.iter().map(file).collect();
     view! {
         <Changes changes=diff.changes.clone() served />
+        {files}
         {same.then(|| view! { <p class="cell calm">"No differences"</p> })}
         {(!same && side).then(|| view! { <div class="diff-heads"><p>{head(page.against.get_untracked())}</p><p>{head(page.shown.get_untracked())}</p></div> })}
         {(!same).then(|| if side { view! { <SideBySide unified /> }.into_any() } else { view! { <Unified unified /> }.into_any() })}

@@ -7,10 +7,10 @@ use crate::data::api;
 use crate::data::navigation;
 use crate::data::store::{Act, Ask, Remote, Store};
 use crate::pure::{clock, format, policy, rollout, route, standing};
-use crate::ui::button::{Action, act, ask};
+use crate::ui::button::{Action, act, ask_with};
 use crate::ui::dialog::Dialog;
 use gloo_net::http::Method;
-use krakend_api::{Node, Published, Role};
+use krakend_api::{ConfigurationDiff, Node, Published, Role};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 use std::sync::Arc;
@@ -72,7 +72,8 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
     });
     let run = move || {
         spawn_local(async move {
-            let removed = removed(store, draft).await;
+            let diff = against_serving(store, draft).await;
+            let removed = compare::removed(&store.fleet_name.get_untracked(), diff.as_ref()).await;
             let goes = goes(store).await;
             // The page may be gone by now.
             let Some(parent) = draft.parent.try_get_untracked() else {
@@ -80,12 +81,32 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
             };
             let next = parent.map_or(1, |p| p.0 + 1);
             let frozen = untrack(|| store.of_fleet(|f| f.freeze.as_ref().map(policy::frozen)));
-            let (removes, dangerous) = (removed.is_some(), removed.is_some() || frozen.is_some());
+            let dangerous = removed.is_some() || frozen.is_some();
+            // Only a staged rollout has a judge.
+            let is_staged = untrack(|| store.of_fleet(|f| f.has_policy.then_some(()))).is_some();
+            let declarable = diff
+                .filter(|_| is_staged)
+                .into_iter()
+                .flat_map(|it| it.declarable);
+            let choices: Vec<_> = declarable.map(|it| (it.expect, it.description)).collect();
+            let hint = (!choices.is_empty()).then(|| {
+                let rest = "The others roll the version back if clients notice them.";
+                (
+                    "Tick the changes that you intend.".to_owned(),
+                    rest.to_owned(),
+                )
+            });
             let mut consequence = Vec::new();
-            for line in [frozen, removed, Some(goes), untrack(|| replaced(store))] {
+            for line in [
+                frozen,
+                removed,
+                Some(goes),
+                untrack(|| replaced(store)),
+                hint,
+            ] {
                 consequence.extend(line);
             }
-            ask(
+            ask_with(
                 store,
                 Ask {
                     title: format!("Publish v{next}?"),
@@ -94,8 +115,9 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
                     safe: "Cancel".to_owned(),
                     danger: format!("Publish v{next}"),
                     dangerous,
-                    run: publish(store, draft, removes),
+                    run: publish(store, draft),
                 },
+                choices,
             );
         });
     };
@@ -136,8 +158,8 @@ pub fn replaced(store: Store) -> Option<(String, String)> {
     ))
 }
 
-/// What the draft takes away from the version that the fleet serves, which after a failed rollout is not the newest.
-async fn removed(store: Store, draft: Draft) -> Option<(String, String)> {
+/// The draft against the version that the fleet serves, which after a failed rollout is not the newest.
+async fn against_serving(store: Store, draft: Draft) -> Option<ConfigurationDiff> {
     let (parent, _) = draft.parent.get_untracked()?;
     let served = untrack(|| store.of_fleet(|f| f.completed_version));
     let parent = served.unwrap_or(parent);
@@ -145,7 +167,8 @@ async fn removed(store: Store, draft: Draft) -> Option<(String, String)> {
     let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));
     let text = draft.text.get_untracked();
     let diff = api::write(Method::POST, &path, Some(&text), &[]).await;
-    compare::removed(&fleet, diff.and_then(|answer| api::parse(&answer))).await
+    // What is wrong with the document is reported when it is published.
+    diff.and_then(|answer| api::parse(&answer)).ok()
 }
 
 /// Somebody else published since the draft began: who, what, and the way on.
@@ -164,7 +187,7 @@ fn Stale(store: Store, draft: Draft) -> impl IntoView {
         draft.parent.set(newer().map(|v| (v.number, v.digest)));
         // With its new parent, should it be refused again.
         draft.write(store, draft.text.get_untracked());
-        act(store, &publish(store, draft, true));
+        act(store, &publish(store, draft));
     };
     let body = move || {
         let (problem, newer) = (draft.stale.get()?, newer()?);
@@ -185,8 +208,8 @@ fn Stale(store: Store, draft: Draft) -> impl IntoView {
     view! { <Dialog open title="A newer version exists" wide=true>{body}</Dialog> }
 }
 
-/// `removes`: the reader was shown the endpoints that go, so a rollout does not take their 404s for a failure.
-fn publish(store: Store, draft: Draft, removes: bool) -> Act {
+/// With the changes that were ticked as intended.
+fn publish(store: Store, draft: Draft) -> Act {
     Arc::new(move || {
         let text = draft.text.get_untracked();
         let parent = draft.parent.get_untracked();
@@ -196,7 +219,7 @@ fn publish(store: Store, draft: Draft, removes: bool) -> Act {
                 &format!("/v1/fleets/{}/versions", route::encode(&fleet)),
                 &[
                     ("message", &message()),
-                    ("confirm_removals", if removes { "true" } else { "" }),
+                    ("expect", &store.ticked.get_untracked().join(",")),
                 ],
             );
             let etag = parent.map(|(_, digest)| format!("\"{digest}\""));

@@ -1,18 +1,19 @@
 //! A staged rollout: a column a batch, a row a node, new against old below.
 
 use super::View;
-use crate::data::store::{Ask, Store};
+use crate::data::store::{Act, Ask, Store};
 use crate::data::{api, resource};
 use crate::pure::event::Mark;
 use crate::pure::steering::{self, Offer};
 use crate::pure::track::{self, Column, Line, Plan, Row};
 use crate::pure::{clock, standing};
-use crate::ui::button::{Action, act, ask};
+use crate::ui::button::{Action, act, ask_with};
 use crate::ui::cell;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
 use krakend_api::{Role, RolloutChange, RolloutList, RolloutSummary};
 use leptos::prelude::*;
+use std::sync::Arc;
 
 /// A restart or an engine change that is over stays in sight this long.
 const LINGERS_MS: i64 = 3_600_000;
@@ -107,7 +108,16 @@ fn button(store: Store, rollout: Memo<Option<RolloutSummary>>, offer: &Offer) ->
             return;
         };
         let path = untrack(|| store.fleet_path(&format!("rollouts/{}/{verb}", it.id)));
-        let run = api::change(Method::POST, path, None, offer.done);
+        let can_accept = it.reason.as_ref().is_some_and(|it| it.expect.is_some());
+        let accept = (String::from("accept"), "The finding is intended".to_owned());
+        let choices = Vec::from_iter((verb == "retry" && can_accept).then_some(accept));
+        let run: Act = Arc::new(move || {
+            let accepts = store
+                .ticked
+                .with_untracked(|it| verb == "retry" && !it.is_empty());
+            let path = path.clone() + if accepts { "?accept=true" } else { "" };
+            api::change(Method::POST, path, None, offer.done.clone())()
+        });
         let Some([title, bold, rest]) = offer.question else {
             return act(store, &run);
         };
@@ -120,7 +130,7 @@ fn button(store: Store, rollout: Memo<Option<RolloutSummary>>, offer: &Offer) ->
             dangerous: verb != "approve",
             run,
         };
-        ask(store, question);
+        ask_with(store, question, choices);
     };
     let class = match verb {
         "abort" => "small danger",
@@ -137,6 +147,9 @@ fn body(rollout: &RolloutSummary, plan: &Plan, now_ms: i64) -> AnyView {
         (mark, _) => mark,
     };
     let mut sentence = track::sentence(&rollout.message);
+    for note in &rollout.notes {
+        sentence = sentence + " " + &track::sentence(&note.message);
+    }
     if let Some(why) = &plan.urgent {
         sentence += &format!(" Canary and freeze were skipped: {why}");
     }

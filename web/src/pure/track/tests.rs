@@ -22,6 +22,8 @@ fn plan(sizes: &[usize], batch: u32) -> Plan {
         comparison: None,
     };
     let whole = StagedRollout {
+        expected: Vec::new(),
+        judge: Default::default(),
         summary: summary(RolloutPhase::Rolling),
         rules: RolloutRules {
             has_canary: true,
@@ -114,6 +116,7 @@ fn new_stands_against_old_and_only_endpoints_that_differ_are_named() {
         p99_ms: None,
     };
     let endpoint = |path: &str, new, old| ComparedEndpoint {
+        before: None,
         method: "GET".to_owned(),
         endpoint: path.to_owned(),
         new,
@@ -121,6 +124,7 @@ fn new_stands_against_old_and_only_endpoints_that_differ_are_named() {
     };
     let mut plan = plan(&[1, 2], 1);
     plan.batches[0].comparison = Some(Comparison {
+        before: None,
         since: "1970-01-01T00:00:00Z".to_owned(),
         until: "1970-01-01T00:01:00Z".to_owned(),
         against_before: false,

@@ -123,14 +123,14 @@ fn a_canary_that_awaits_approval_or_is_paused_is_still_judged() {
         (world.rollout().phase, world.serving()),
         (Phase::AwaitingApproval, vec![2, 1, 1])
     );
-    world.run(10, broken);
+    world.run(30, broken);
     assert_eq!(world.serving(), [1; 3]);
 
     let mut world = begun(3, canary_of_one());
     world.steer(Action::Pause).expect("paused");
     world.run_well(120);
     assert_eq!(world.serving(), [2, 1, 1]);
-    world.run(10, broken);
+    world.run(30, broken);
     assert_eq!(world.serving(), [1; 3]);
     let refused = world
         .steer(Action::Approve)
@@ -335,7 +335,7 @@ fn a_restart_goes_node_after_node_and_not_beside_another_rollout() {
 fn the_version_to_go_back_to_is_never_pruned_and_old_rollouts_are_forgotten() {
     let mut world = World::new(1, Some(canary_of_one()));
     world.publish(2, How::default()).expect("published");
-    world.steer(Action::Abort).expect("aborted");
+    world.run(20, broken);
     world.done(Command::LeaveNode {
         node_id: id(0),
         hold_seat: false,

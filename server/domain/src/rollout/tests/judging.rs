@@ -26,15 +26,22 @@ fn failing(errors: u64) -> Traffic {
 }
 
 #[test]
-fn a_canary_that_fails_more_goes_back_with_its_first_sample() {
-    let world = tried(10, &failing(2), &failing(41));
+fn a_gross_failure_goes_back_with_its_first_sample() {
+    let world = tried(10, &failing(2), &failing(410));
     went_back(
         &world,
-        "endpoint GET /orders: 4.1 % fail with the change (41 of 1000), 0.2 % without it",
+        "endpoint GET /orders: 41 % fail with the change (410 of 1000), 0.2 % without it",
     );
     let rollout = world.rollout();
     let kept = rollout.comparison().expect("what was compared");
-    assert_eq!((kept.new.errors, kept.old.requests), (41, 3_000));
+    assert_eq!((kept.new.errors, kept.old.requests), (410, 3_000));
+}
+
+#[test]
+fn a_small_increase_must_outlast_a_burst() {
+    let after = |seconds| tried(seconds, &failing(2), &failing(41));
+    assert_eq!(after(20).rollout().phase, Phase::Verifying);
+    went_back(&after(30), "endpoint GET /orders: 4.1 % fail");
 }
 
 #[test]
@@ -82,8 +89,20 @@ fn a_lost_endpoint_fails_the_canary_unless_its_removal_was_confirmed() {
         "endpoint GET /users: 100 % get 4xx",
     );
     let mut world = World::new(4, Some(canary_of_one()));
-    world.removed.insert(("/users".into(), "GET".into()));
-    world.publish(2, How::default()).expect("published");
+    let removed = EndpointImpact {
+        is_removed: true,
+        is_changed: true,
+        ..EndpointImpact::default()
+    };
+    world
+        .impact
+        .0
+        .insert(("/users".into(), "GET".into()), removed);
+    let confirmed = How {
+        removals_confirmed: true,
+        ..How::default()
+    };
+    world.publish(2, confirmed).expect("published");
     world.run(60, |version| {
         if version == 2 {
             lost.clone()
@@ -104,11 +123,11 @@ fn a_lost_validator_fails_the_canary_although_it_looks_healthy() {
 }
 
 #[test]
-fn latency_counts_after_the_first_thirty_seconds() {
+fn latency_counts_after_the_warm_up() {
     let mut slow = Traffic::good();
     slow.answers[2].3 = 300.0;
     assert_eq!(
-        tried(30, &Traffic::good(), &slow).rollout().phase,
+        tried(10, &Traffic::good(), &slow).rollout().phase,
         Phase::Verifying
     );
     went_back(
@@ -155,7 +174,10 @@ fn a_gateway_that_crashes_or_leaks_goes_back_and_one_that_is_just_larger_does_no
 
 #[test]
 fn a_backend_that_fails_for_everybody_pauses_the_rollout_until_it_recovers() {
-    let mut world = tried(120, &failing(500), &failing(500));
+    let mut world = World::new(4, Some(canary_of_one()));
+    world.run(180, |_| failing(0));
+    world.publish(2, How::default()).expect("published");
+    world.run(120, |_| failing(500));
     assert!(world.rollout().is_paused() && world.reason().ends_with("a backend is to blame"));
     assert_eq!(world.events(EventKind::RolloutPaused), 1);
     world.run(120, |_| failing(0));
@@ -220,7 +242,7 @@ fn a_single_node_is_compared_with_itself_before() {
     let mut world = World::new(1, Some(canary_of_one()));
     world.run(120, |_| failing(0));
     world.publish(2, How::default()).expect("published");
-    world.run(10, |_| failing(100));
+    world.run(30, |_| failing(100));
     assert_eq!(world.serving(), [1]);
     assert!(
         world
@@ -236,7 +258,7 @@ fn a_completed_version_is_watched_for_an_hour_and_errors_then_raise_an_alarm_wit
     world.run(120, |_| failing(0));
     world.publish(2, How::default()).expect("published");
     world.run(600, |_| failing(0));
-    world.run(20, |_| failing(500));
+    world.run(140, |_| failing(500));
     assert!(world.reason().starts_with("endpoint GET /orders") && world.serving() == [2; 4]);
     world.run(120, |_| failing(0));
     assert_eq!(world.reason(), "");
@@ -260,7 +282,7 @@ fn a_canary_beside_idle_nodes_is_compared_with_the_past_or_must_mostly_succeed()
     let mut world = World::new(4, Some(canary_of_one()));
     world.run(180, |_| failing(0));
     world.publish(2, How::default()).expect("published");
-    world.run(10, |version| {
+    world.run(30, |version| {
         if version == 2 {
             failing(100)
         } else {

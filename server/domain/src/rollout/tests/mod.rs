@@ -1,11 +1,14 @@
 //! A fleet in a test's hand: the real state, planner and judge, with made nodes.
 
+mod baselines;
 mod courses;
+mod intentions;
 mod judging;
 mod membership;
 mod planning;
 mod properties;
 mod serving;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,74 +18,16 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    Applied, BackendSample, Claims, ClusterState, Command, EndpointSample, EventKind,
-    FEATURE_LEVEL, LicenseRecord, LiveSample, LogEntry, NodeProfile, NodeRegistration, NodeState,
-    Publication, Rejected, Role, Sample, SampleStream, Sketch, TokenRecord,
+    Applied, Claims, ClusterState, Command, EventKind, FEATURE_LEVEL, LicenseRecord, LiveSample,
+    LiveSeries, LogEntry, NodeProfile, NodeRegistration, NodeState, Publication, Rejected, Role,
+    Sample, SampleStream, TokenRecord,
 };
+use traffic::Traffic;
 
 const START: Millis = 1_800_000_000_000;
 /// Nodes from this number on are ephemeral.
 const FIRST_POD: usize = 5_000;
 const SAMPLE_MS: u64 = 10_000;
-
-/// What a node counts in ten seconds: by endpoint, so many answers with a status and a latency.
-#[derive(Clone, Debug)]
-struct Traffic {
-    answers: Vec<(&'static str, u16, u64, f64)>,
-    backend_errors: u64,
-    memory_mib: u64,
-    restarts: u32,
-}
-
-impl Traffic {
-    fn good() -> Self {
-        Self::of(&[
-            ("/orders", 200, 190),
-            ("/orders", 401, 10),
-            ("/users", 200, 100),
-        ])
-    }
-
-    fn of(answers: &[(&'static str, u16, u64)]) -> Self {
-        Self {
-            answers: answers.iter().map(|it| (it.0, it.1, it.2, 10.0)).collect(),
-            backend_errors: 0,
-            memory_mib: 60,
-            restarts: 0,
-        }
-    }
-
-    fn sample(&self, start_ms: Millis) -> Sample {
-        let endpoints = self.answers.iter().map(|(path, status, count, ms)| {
-            let mut latency = Sketch::default();
-            (0..*count).for_each(|_| latency.add(*ms));
-            EndpointSample {
-                endpoint: (*path).into(),
-                method: "GET".into(),
-                status: vec![(*status, *count)],
-                latency,
-            }
-        });
-        Sample {
-            seq: start_ms / SAMPLE_MS,
-            start_ms,
-            end_ms: start_ms + SAMPLE_MS,
-            endpoints: endpoints.collect(),
-            backends: vec![BackendSample {
-                host: "http://stock".into(),
-                url_pattern: "/stock".into(),
-                calls: self.answers.iter().map(|it| it.2).sum(),
-                errors: self.backend_errors,
-                timeouts: 0,
-                latency: Sketch::default(),
-            }],
-            connections: 1,
-            memory_bytes: self.memory_mib << 20,
-            cpu_ms: 1,
-            restarts: self.restarts,
-        }
-    }
-}
 
 struct World {
     state: ClusterState,
@@ -94,7 +39,13 @@ struct World {
     evidence: Option<Evidence>,
     judgement: Option<Judgement>,
     unprepared: BTreeMap<NodeId, String>,
-    removed: BTreeSet<(String, String)>,
+    live: LiveSeries,
+    /// Of the rollout with this id.
+    history: (u64, History),
+    impact: Impact,
+    checks: BTreeMap<String, CheckResult>,
+    /// Counts the starts of each node's program.
+    runs: BTreeMap<NodeId, u128>,
 }
 
 fn fleet() -> FleetName {
@@ -125,7 +76,11 @@ impl World {
             evidence: None,
             judgement: None,
             unprepared: BTreeMap::new(),
-            removed: BTreeSet::new(),
+            live: LiveSeries::begun(START, u64::MAX),
+            history: Default::default(),
+            impact: Impact::default(),
+            checks: BTreeMap::new(),
+            runs: BTreeMap::new(),
         };
         world.found();
         (0..nodes).for_each(|number| world.join(number));
@@ -220,6 +175,15 @@ impl World {
     }
 
     fn publish(&mut self, content: u8, how: How) -> Result<Applied, Rejected> {
+        self.publish_with(content, how, JudgeOptions::default())
+    }
+
+    fn publish_with(
+        &mut self,
+        content: u8,
+        how: How,
+        options: JudgeOptions,
+    ) -> Result<Applied, Rejected> {
         let publication = Publication {
             fleet: fleet(),
             parent: self.state.newest_version(&fleet()).map(|it| it.digest),
@@ -230,12 +194,13 @@ impl World {
             message: String::new(),
         };
         let (upload, how) = (None, Box::new(how));
-        self.apply(Command::PublishWith {
+        let command = Command::PublishWith {
             publication,
             upload,
             how,
             files: None,
-        })
+        };
+        self.apply(command.with_judge_options(options))
     }
 
     fn steer(&mut self, action: Action) -> Result<Applied, Rejected> {
@@ -345,6 +310,7 @@ impl World {
         );
         (self.state, self.leading_since_ms) = (stored, self.now);
         (self.evidence, self.judgement) = (None, None);
+        (self.live, self.history) = (LiveSeries::begun(self.now, u64::MAX), Default::default());
     }
 
     /// What the leader would propose.
@@ -357,11 +323,16 @@ impl World {
             self.judgement = None;
         }
         if rollout.is_judged() {
-            let begin = || Evidence::begin(&rollout, self.leading_since_ms);
+            let begin = || Evidence::begin(&self.state, &rollout, self.leading_since_ms);
             let evidence = self.evidence.get_or_insert_with(begin);
-            evidence.admit(&rollout, self.now);
+            evidence.admit(&self.state, &rollout, self.now);
             if evidence.advance(&self.state, self.now) {
-                self.judgement = Some(evidence.judge(&self.state, &rollout, &self.removed));
+                if self.history.0 != rollout.id {
+                    self.history = (rollout.id, History::default());
+                }
+                let history = &mut self.history.1;
+                history.update(&self.state, &rollout, Some(&self.live.steps_of(&fleet())));
+                self.judgement = Some(evidence.judge(&self.state, &rollout, history, &self.impact));
             }
         }
         let prepared = rollout
@@ -370,6 +341,7 @@ impl World {
         let seen = Seen {
             prepared: &prepared.collect(),
             judgement: self.judgement.as_ref(),
+            checks: &self.checks,
             leading_since_ms: self.leading_since_ms,
         };
         let step = next_step(&rollout, &self.state, &seen, self.now)?;
@@ -391,14 +363,20 @@ impl World {
     }
 
     fn report(&mut self, node: &NodeRecord, sample: Sample) {
-        let stream = SampleStream(Uuid::nil());
-        let served = node.applied.as_ref().map(|it| it.generation);
+        let run = self.runs.get(&node.id).copied().unwrap_or(0);
+        let (stream, live) = (
+            SampleStream(Uuid::from_u128(run)),
+            [LiveSample::of(&sample)],
+        );
+        self.live.add(self.now, &fleet(), (node.id, stream), &live);
         if let Some(evidence) = &mut self.evidence {
-            evidence.add(
-                (node.id, stream),
-                (&LiveSample::of(&sample), served),
-                self.now,
-            );
+            let reported = ReportedSample {
+                node_id: node.id,
+                stream,
+                sample: &live[0],
+                generation: node.applied.as_ref().map(|it| it.generation),
+            };
+            evidence.add(&self.state, reported, self.now);
         }
         let (node_id, samples) = (node.id, vec![sample]);
         self.done(Command::RecordStatistics {
@@ -410,11 +388,16 @@ impl World {
 
     /// Time passes; `traffic` gets the version that a node serves.
     fn run(&mut self, seconds: u64, mut traffic: impl FnMut(u64) -> Traffic) {
+        self.run_each(seconds, |_, version| traffic(version));
+    }
+
+    /// The same, where `traffic` also gets the node's position; the first is the canary.
+    fn run_each(&mut self, seconds: u64, mut traffic: impl FnMut(usize, u64) -> Traffic) {
         self.settle();
         for _ in 0..seconds * 1_000 / SAMPLE_MS {
             self.now += SAMPLE_MS;
-            for (node, version) in self.active().iter().zip(self.serving()) {
-                self.report(node, traffic(version).sample(self.now - SAMPLE_MS));
+            for (at, (node, version)) in self.active().iter().zip(self.serving()).enumerate() {
+                self.report(node, traffic(at, version).sample(self.now - SAMPLE_MS));
             }
             self.settle();
         }

@@ -176,6 +176,7 @@ fn a_node_without_a_seat_keeps_its_version_until_the_fleet_goes_back() {
     world.publish(1, back_to(1)).expect("rolled back");
     assert!(!world.may_keep(2) && !world.may_keep(3) && world.may_keep(4));
 
+    world.run_well(130);
     world.publish(5, staged()).expect("published");
     assert!(!world.may_keep(5));
     world.run_well(80);
@@ -205,4 +206,18 @@ fn a_refused_rollback_leaves_the_serving_version_until_a_node_accepts_it() {
         world.state.version_status(&fleet, 3),
         VersionStatus::RolledBack
     );
+}
+
+#[test]
+fn a_rollback_skips_a_version_that_most_nodes_refused() {
+    let mut world = World::new(3, None);
+    world.publish(2, How::default()).expect("published");
+    for (at, node) in world.active().iter().enumerate() {
+        world.answer(node, (at > 0).then_some("a file is missing"));
+    }
+    world.publish(3, How::default()).expect("published");
+    world.obey();
+    let fleet = fleet();
+    let first = world.state.rollback_candidates(&fleet).next();
+    assert_eq!(first.map(|it| it.number), Some(1));
 }

@@ -63,7 +63,7 @@ async fn every_route_is_described_with_each_of_its_methods() {
 }
 
 /// These change nothing in the group: a browser's login, questions with a body, and what is so already in a new group.
-const NO_WRITES: [&str; 11] = [
+const NO_WRITES: [&str; 12] = [
     "delete_license",
     "delete_session",
     "diff_document",
@@ -73,6 +73,7 @@ const NO_WRITES: [&str; 11] = [
     "post_license_verify",
     "post_managers_manager_promote",
     "post_session",
+    "remove_external_check",
     "remove_policy",
     "unfreeze_fleet",
 ];

@@ -44,23 +44,28 @@ fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Al
             format!("is paused on {on}"),
             format!("It goes on when the backend recovers, or with `{resume}`"),
         ),
+        (_, Reason::CheckUnreachable { .. }) => (
+            "rollout-paused",
+            format!("is paused on {on}"),
+            format!("It goes on when the check responds, or with `{resume}`"),
+        ),
         (Phase::Halted, _) => (
             "rollout-halted",
             format!("halted on {on}"),
             format!("{hurt}; {way_out}"),
         ),
         (Phase::Complete, _) => (
-            "rollout-halted",
+            "rollout-regressed",
             format!("is on {on} and serves worse than the fleet did before"),
             format!("{hurt}; unless a backend is to blame, {way_out}"),
         ),
         (Phase::RollingBack, _) => (
-            "rollout-halted",
+            "rollout-rolled-back",
             format!("failed and is going back, still on {on}"),
             hurt.into(),
         ),
         (Phase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
-            "rollout-halted",
+            "rollout-rolled-back",
             format!("failed, and the fleet serves v{}", state.serving_version(&rollout.fleet)),
             format!(
                 "Clients are not affected any more; publish a fix, or use `{}`",

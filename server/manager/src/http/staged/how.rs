@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use axum::http::StatusCode;
 use krakend_api as api;
-use krakend_domain::{How, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
+use krakend_domain::{How, JudgeOptions, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -77,16 +77,20 @@ impl HowQuery {
     }
 }
 
-fn bad_policy(text: impl Into<String>) -> Failure {
+pub(super) fn bad_policy(text: impl Into<String>) -> Failure {
     Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-policy", text.into())
 }
 
 /// What makes a request another one under the same Idempotency-Key; empty where it asks for nothing special.
-pub fn in_request(how: &How) -> Vec<u8> {
-    match how.wants_stages() {
-        true => postcard::to_stdvec(&(&how.policy, &how.urgent)).unwrap_or_default(),
-        false => Vec::new(),
+pub fn in_request(how: &How, options: &JudgeOptions) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if how.wants_stages() {
+        bytes.extend(postcard::to_stdvec(&(&how.policy, &how.urgent)).unwrap_or_default());
     }
+    if *options != JudgeOptions::default() {
+        bytes.extend(postcard::to_stdvec(options).unwrap_or_default());
+    }
+    bytes
 }
 
 fn field<T: FromStr<Err = PolicyError>>(

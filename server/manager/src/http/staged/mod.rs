@@ -1,7 +1,9 @@
 //! Staged rollouts: reading, beginning and steering them.
 
 pub mod alarms;
+pub mod checks;
 pub mod how;
+pub mod judge;
 pub mod policy;
 pub mod shown;
 
@@ -15,7 +17,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Action, Applied, Command, FleetName, GatewayKind, Rejected, Topic};
+use krakend_domain::{Action, Applied, Command, FleetName, GatewayKind, Rejected, Retry, Topic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -31,6 +33,7 @@ use super::{
     write::{self, Written},
 };
 use how::HowQuery;
+use judge::JudgeQuery;
 
 const TOPICS: [Topic; 2] = [Topic::Fleets, Topic::Nodes];
 
@@ -94,7 +97,7 @@ pub async fn show(
     post,
     path = "/v1/fleets/{fleet}/rollouts",
     operation_id = "begin_rollout",
-    params(common::Fleet, HowQuery, common::Write),
+    params(common::Fleet, HowQuery, JudgeQuery, common::Write),
     request_body(content = api::RolloutRequest),
     responses((status = 201, body = api::RolloutSummary)),
     security(("bearer" = ["operator"])),
@@ -104,13 +107,15 @@ pub async fn begin(
     Operator(caller): Operator,
     Path(fleet): Path<String>,
     Query(how): Query<HowQuery>,
+    Query(options): Query<JudgeQuery>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Failure> {
     let (fleet, how) = (fleet_name(&fleet)?, how.read(&caller)?);
     let asked: api::RolloutRequest =
         parse(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
-    let special = how::in_request(&how);
+    let options = options.read()?;
+    let special = how::in_request(&how, &options);
     let request: [&[u8]; 4] = [b"POST rollout", fleet.as_str().as_bytes(), &body, &special];
     let command = Command::BeginRollout {
         fleet: fleet.clone(),
@@ -121,6 +126,7 @@ pub async fn begin(
         how: Box::new(how),
         by: caller.name.clone(),
     };
+    let command = command.with_judge_options(options);
     let written = write::propose(&api, &caller, &headers, &request, command).await?;
     told(&api, &headers, &fleet, &written, StatusCode::CREATED).await
 }
@@ -139,9 +145,18 @@ impl Attended {
     }
 }
 
+/// Query of a retry.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct AcceptQuery {
+    /// The finding that stopped the rollout does not stop its retry
+    accept: Option<bool>,
+}
+
 /// Pause, resume, approve, abort or retry a rollout
 ///
 /// Its `actions` say what is possible; anything else gets 409 `rollout-state`. A retry that begins a new rollout answers with that one.
+/// Only a retry takes the parameters of a rollout, which override those of the failed one and need feature level 12.
 #[utoipa::path(
     post,
     path = "/v1/fleets/{fleet}/rollouts/{rollout}/{action}",
@@ -150,7 +165,9 @@ impl Attended {
         common::Fleet,
         ("rollout" = u64, Path, example = 1),
         ("action" = inline(api::RolloutAction), Path, example = "pause"),
-        Attended,
+        HowQuery,
+        JudgeQuery,
+        AcceptQuery,
         common::Write,
     ),
     responses((status = 200, body = api::RolloutSummary)),
@@ -160,7 +177,9 @@ pub async fn steer(
     State(api): State<Arc<Api>>,
     Operator(caller): Operator,
     Path((fleet, id, verb)): Path<(String, u64, String)>,
-    Query(query): Query<Attended>,
+    Query(how): Query<HowQuery>,
+    Query(options): Query<JudgeQuery>,
+    Query(accept): Query<AcceptQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
@@ -168,20 +187,40 @@ pub async fn steer(
     let action = action.ok_or_else(|| {
         Failure::not_found("a rollout's actions are pause, resume, approve, abort and retry")
     })?;
-    let command = Command::SteerRollout {
-        fleet: fleet.clone(),
-        id,
-        action,
-        by: caller.name.clone(),
-        attended: query.by(&caller),
+    let (how, options) = (how.read(&caller)?, options.read()?);
+    let accept = accept.accept.unwrap_or(false);
+    let mut special = how::in_request(&how, &options);
+    special.extend(accept.then_some(1));
+    let command = if special.is_empty() {
+        Command::SteerRollout {
+            fleet: fleet.clone(),
+            id,
+            action,
+            by: caller.name.clone(),
+            attended: how.attended,
+        }
+    } else if action == Action::Retry {
+        let retry = Retry {
+            fleet: fleet.clone(),
+            id,
+            how,
+            accept,
+            by: caller.name.clone(),
+        };
+        Command::RetryRollout(Box::new(retry)).with_judge_options(options)
+    } else {
+        return Err(how::bad_policy(
+            "only a retry takes the parameters of a rollout",
+        ));
     };
     let id = id.to_be_bytes();
-    let request: [&[u8]; 4] = [
-        b"POST steer",
+    let mut request = vec![
+        &b"POST steer"[..],
         fleet.as_str().as_bytes(),
         &id,
         verb.as_bytes(),
     ];
+    request.extend((!special.is_empty()).then_some(&special[..]));
     let written = write::propose(&api, &caller, &headers, &request, command).await?;
     told(&api, &headers, &fleet, &written, StatusCode::OK).await
 }

@@ -12,7 +12,7 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{Change, ClusterState, Command, FleetName, How, Topic, plan_batches};
 
-use super::{how, shown};
+use super::{checks::shown_check, how, judge::shown_settings, shown};
 use crate::http::{
     Api,
     access::{Operator, Viewer},
@@ -26,11 +26,15 @@ use crate::http::{
 };
 
 fn of(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
+    let judge = state.fleet_judge(fleet);
+    let checks = judge.checks.iter();
     let policy = state.policy(fleet);
     let plan = policy.map(|_| plan_batches(state, (fleet, Change::Version), &How::default(), &[]));
     api::FleetPolicy {
         fleet: fleet.to_string(),
         policy: policy.map(how::shown_policy),
+        judge: Some(shown_settings(&judge.settings)),
+        checks: checks.map(|(name, it)| shown_check(name, it)).collect(),
         freeze: state.freeze(fleet).map(shown::freeze),
         preview: plan.map(|plan| api::RolloutPreview {
             rules: how::shown_rules(&plan.rules),

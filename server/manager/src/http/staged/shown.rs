@@ -2,11 +2,11 @@
 
 use krakend_api as api;
 use krakend_domain::{
-    Action, Change, ClusterState, Comparison, Figures, Freeze, Member, NodeRecord, NodeState,
-    Phase, Reason, Rollout, plural,
+    Action, Change, ClusterState, Comparison, ComparisonDetails, Figures, Freeze, Member,
+    NodeRecord, NodeState, Note, Phase, Reason, Rollout, plural,
 };
 
-use super::how::shown_rules;
+use super::{how::shown_rules, judge::shown_settings};
 use crate::{clock::rfc3339, http::present};
 
 pub fn freeze(freeze: &Freeze) -> api::Freeze {
@@ -50,7 +50,15 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         Action::Retry => api::RolloutAction::Retry,
     });
     let unconfirmed = state.unconfirmed_returns(rollout);
+    let notes = notes(state, rollout).map(|it| api::RolloutNote {
+        kind: it.kind().into(),
+        message: it.to_string(),
+    });
+    let blocking = blocking_nodes(state, rollout);
     api::RolloutSummary {
+        blocking_nodes: blocking.iter().map(|it| it.name.clone()).collect(),
+        not_judged: rollout.phase == Phase::Complete && rollout.is_unjudged(),
+        notes: notes.collect(),
         unconfirmed_nodes: unconfirmed.iter().map(|it| it.name.clone()).collect(),
         id: rollout.id,
         fleet: rollout.fleet.to_string(),
@@ -60,11 +68,12 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
         gateway,
         author: rollout.author.clone(),
         phase: phase(rollout),
-        message: sentence(rollout, (switched, nodes), &unconfirmed),
+        message: sentence(state, rollout, &unconfirmed),
         reason: rollout.reason.as_ref().map(|reason| api::RolloutReason {
             kind: reason.kind().into(),
             message: reason.to_string(),
             node: reason.node().map(|it| it.name.clone()),
+            expect: reason.expectation().map(|it| it.to_string()),
         }),
         started_at: rfc3339(rollout.started_ms),
         ended_at: rollout.ended_ms.map(rfc3339),
@@ -86,11 +95,40 @@ pub fn switched(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
     (switched as u32, rollout.members().count() as u32)
 }
 
-fn sentence(
-    rollout: &Rollout,
-    (switched, nodes): (u32, u32),
-    unconfirmed: &[&NodeRecord],
-) -> String {
+/// A suspicion matters only while it extends a window.
+fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item = &'s Note> {
+    let is_verifying = rollout.phase == Phase::Verifying;
+    let notes = state.comparison_details(rollout).into_iter();
+    let notes = notes.flat_map(|it| &it.1.notes);
+    notes.filter(move |it| is_verifying || !matches!(it, Note::Suspected(_)))
+}
+
+/// The members that are away, while they use up the allowance of unavailable nodes or are the last ones of their batch.
+fn blocking_nodes<'s>(state: &'s ClusterState, rollout: &Rollout) -> Vec<&'s NodeRecord> {
+    let nodes = rollout.members().filter_map(|it| state.node(it.id));
+    let away: Vec<_> = nodes.filter(|it| it.state != NodeState::Active).collect();
+    let batch = rollout.batches.get(rollout.at).into_iter();
+    let mut waiting = batch
+        .flat_map(|it| it.members())
+        .filter(|it| it.ordered.is_none());
+    let is_blocked = away.len() >= rollout.rules.max_unavailable as usize
+        || waiting.any(|member| away.iter().any(|it| it.id == member.id));
+    if rollout.phase == Phase::Switching && is_blocked {
+        away
+    } else {
+        Vec::new()
+    }
+}
+
+fn sentence(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeRecord]) -> String {
+    let (switched, nodes) = switched(state, rollout);
+    let blocking = blocking_nodes(state, rollout);
+    let min_requests = state.judge_options(rollout).settings.min_requests();
+    let comparison = rollout.comparison();
+    let lacks_baseline = comparison.is_some_and(|it| it.lacks_baseline(min_requests));
+    let is_extended =
+        comparison.is_some_and(|it| it.until_ms >= it.since_ms + rollout.rules.verify_ms);
+    let suspicion = notes(state, rollout).find(|it| matches!(it, Note::Suspected(_)));
     let subject = rollout.subject();
     let on = format!("{switched} of {}", plural(nodes, "node"));
     let why = rollout
@@ -106,17 +144,31 @@ fn sentence(
     match rollout.phase {
         _ if rollout.is_paused() => format!("Paused {subject} on {on}{why}"),
         Phase::Preparing | Phase::Switching if nodes == 0 && rollout.change == Change::Version => {
-            format!("Waiting for a node to try {subject} on")
+            format!("Waiting for a node with a seat to try {subject} on")
         }
         Phase::Preparing => format!("Preparing {subject} on {}", plural(nodes, "node")),
+        Phase::Switching if !blocking.is_empty() => format!(
+            "Holding {subject} on {on} for unreachable {}, at most for the node deadline of {} s",
+            names(&blocking),
+            rollout.rules.node_deadline_ms / 1_000
+        ),
         Phase::Switching if rollout.at == 0 && rollout.rules.has_canary => {
             format!("Rolling out {subject} to the canary")
         }
         Phase::Switching => format!("Rolling out {subject}: on {on}"),
+        Phase::Verifying if rollout.waits_for_traffic() && lacks_baseline => format!(
+            "Not judged: {subject} is on {on}, and there are no other or earlier requests to compare with"
+        ),
         Phase::Verifying if rollout.waits_for_traffic() => {
             format!("Waiting for traffic: too few requests to judge {subject} on {on}")
         }
+        Phase::Verifying if is_extended && suspicion.is_some() => {
+            format!("Verifying {subject} on {on} for longer, because a difference may be chance")
+        }
         Phase::Verifying => format!("Verifying {subject} on {on}"),
+        Phase::AwaitingApproval if comparison.is_some_and(|it| it.quiet) => {
+            format!("Waiting for approval of {subject}, which is on {on} and not judged")
+        }
         Phase::AwaitingApproval => format!("Waiting for approval of {subject}, which is on {on}"),
         Phase::Halted => format!("Halted {subject} on {on}{why}"),
         Phase::RollingBack | Phase::RolledBack if !was_tried => {
@@ -133,6 +185,12 @@ fn sentence(
         Phase::RolledBack => format!("Rolled {subject} back{back}{why}"),
         Phase::Complete if rollout.is_watched() && rollout.reason.is_some() => {
             format!("Completed {subject}, but the fleet serves worse since{why}")
+        }
+        Phase::Complete if rollout.is_unjudged() => {
+            format!(
+                "Completed {subject} on {}, not judged",
+                plural(nodes, "node")
+            )
         }
         Phase::Complete => format!("Completed {subject} on {}", plural(nodes, "node")),
         Phase::Superseded => format!("A newer publication replaced {subject}"),
@@ -223,10 +281,14 @@ pub fn whole(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
             refusal: refusal(rollout, member).cloned(),
         }
     };
-    let batches = rollout.batches.iter().map(|batch| api::RolloutBatch {
+    let details = state.comparison_details(rollout);
+    let details_of = |at| details.filter(|it| it.0 == at).map(|it| &it.1);
+    let options = state.judge_options(rollout);
+    let batches = rollout.batches.iter().enumerate();
+    let batches = batches.map(|(at, batch)| api::RolloutBatch {
         nodes: batch.members.iter().map(node).collect(),
         passed: batch.passed,
-        comparison: batch.comparison.as_ref().map(comparison),
+        comparison: (batch.comparison.as_ref()).map(|it| comparison(it, details_of(at))),
     });
     // A new leader begins the window anew.
     let since_ms = rollout.comparison().map_or(0, |it| it.since_ms);
@@ -234,6 +296,8 @@ pub fn whole(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
     api::StagedRollout {
         summary: summary(state, rollout),
         rules: shown_rules(&rollout.rules),
+        expected: options.expected.iter().map(ToString::to_string).collect(),
+        judge: shown_settings(&options.settings),
         urgent: rollout.how.urgent.clone(),
         batch: rollout.at as u32,
         verifying_until: (rollout.phase == Phase::Verifying).then(|| rfc3339(until_ms)),
@@ -241,8 +305,10 @@ pub fn whole(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
     }
 }
 
-fn comparison(it: &Comparison) -> api::Comparison {
-    let endpoints = it.endpoints.iter().map(|it| api::ComparedEndpoint {
+fn comparison(it: &Comparison, details: Option<&ComparisonDetails>) -> api::Comparison {
+    let endpoints = it.endpoints.iter().enumerate();
+    let endpoints = endpoints.map(|(at, it)| api::ComparedEndpoint {
+        before: details.and_then(|it| it.endpoints_before.get(at)).map(side),
         method: it.method.clone(),
         endpoint: it.path.clone(),
         new: side(&it.new),
@@ -251,6 +317,7 @@ fn comparison(it: &Comparison) -> api::Comparison {
     api::Comparison {
         since: rfc3339(it.since_ms),
         until: rfc3339(it.until_ms),
+        before: details.map(|it| side(&it.before)),
         against_before: it.against_before,
         quiet: it.quiet,
         new: side(&it.new),

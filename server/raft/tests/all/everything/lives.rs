@@ -181,10 +181,25 @@ pub fn of_level_12() -> Vec<Step> {
         ephemeral: false,
     };
     let node_id = krakend_domain::NodeId(super::NODES[0]);
+    let bundled = || "bundled".parse().expect("a name");
     let revoked = krakend_domain::NodeId(uuid::Uuid::from_u128(0xbad));
     vec![
         always(Command::SetNodeProfile { node_id, profile }),
         always(Command::RevokeNode { node_id: revoked }),
+        always(Command::SetJudgeSettings {
+            fleet: bundled(),
+            settings: krakend_domain::JudgeSettings {
+                warm_up_s: Some(5),
+                ..Default::default()
+            },
+            by: "admin".into(),
+        }),
+        always(Command::BeginRollout {
+            fleet: bundled(),
+            gateway: None,
+            how: Box::default(),
+            by: "admin".into(),
+        }),
     ]
 }
 

@@ -76,6 +76,8 @@ pub fn kind(key: &RecordKey) -> &'static str {
         RecordKey::Bundle(..) => "bundle",
         RecordKey::NodeProfile(_) => "node profile",
         RecordKey::RevokedNode(_) => "revoked node",
+        RecordKey::FleetJudge(_) => "fleet's judge",
+        RecordKey::RolloutJudge(..) => "rollout's judge",
         RecordKey::VersionHistory(..) => "version history",
     }
 }
@@ -127,7 +129,13 @@ pub fn kinds_of(level: u32) -> Vec<&'static str> {
         ]);
     }
     if level >= 12 {
-        kinds.extend(["node profile", "version history", "revoked node"]);
+        kinds.extend([
+            "node profile",
+            "version history",
+            "revoked node",
+            "fleet's judge",
+            "rollout's judge",
+        ]);
     }
     kinds
 }

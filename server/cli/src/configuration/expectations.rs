@@ -1,0 +1,145 @@
+//! Declared findings: the file `expect` of a published directory, and the changes that are left undeclared.
+
+use std::path::Path;
+
+use krakend_api as api;
+
+use super::source::text_of;
+use crate::policy::judge_flags::quoted;
+
+const FILES: [&str; 2] = ["expect", "expect.txt"];
+/// Changes that are listed.
+const MAX_LISTED: usize = 20;
+
+/// One `FINDING[:ENDPOINT]` a line, with comments after `#`. A pasted flag counts too.
+pub fn of_directory(path: &Path) -> anyhow::Result<Vec<String>> {
+    let mut expectations = Vec::new();
+    for file in FILES
+        .map(|it| path.join(it))
+        .iter()
+        .filter(|it| it.is_file())
+    {
+        let text = text_of(file)?;
+        let lines = text
+            .lines()
+            .map(|it| it.split('#').next().unwrap_or_default().trim());
+        expectations.extend(
+            lines
+                .filter(|it| !it.is_empty())
+                .map(|it| {
+                    it.trim_start_matches("--expect")
+                        .trim_start_matches([' ', '='])
+                })
+                .map(|it| it.trim_matches(['\'', '"']).to_owned()),
+        );
+    }
+    Ok(expectations)
+}
+
+/// Whether a declaration covers a diff's candidate, which always has the form `finding` or `finding:METHOD /path`.
+pub fn covers(declared: &str, candidate: &str) -> bool {
+    fn parts(text: &str) -> (String, String, &str) {
+        let (head, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        let (finding, method) = head.split_once(':').unwrap_or((head, ""));
+        let finding = finding.trim().to_ascii_lowercase().replace('_', "-");
+        (
+            finding,
+            method.trim().trim_end_matches(':').to_ascii_uppercase(),
+            path.trim(),
+        )
+    }
+    let (declared, candidate) = (parts(declared), parts(candidate));
+    let is_same_path = match declared.2.strip_suffix('*') {
+        Some(prefix) => candidate.2.starts_with(prefix),
+        None => declared.2.is_empty() || declared.2 == candidate.2,
+    };
+    declared.0 == candidate.0
+        && is_same_path
+        && (declared.1.is_empty() || declared.1 == candidate.1)
+}
+
+/// The changes that a staged rollout would take for faults, each with the flag that declares it.
+pub fn undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> Option<String> {
+    let open = diff.declarable.iter();
+    let open: Vec<_> = open
+        .filter(|it| !declared.iter().any(|known| covers(known, &it.expect)))
+        .collect();
+    let listed = open.iter().take(MAX_LISTED);
+    let mut lines: Vec<_> = listed
+        .map(|it| format!("  {}: --expect {}", it.description, quoted(&it.expect)))
+        .collect();
+    lines.extend(
+        (open.len() > MAX_LISTED).then(|| format!("  and {} more", open.len() - MAX_LISTED)),
+    );
+    let head = "these changes fail a staged rollout if clients notice them; declare those that you intend, by flag or in the directory's file `expect`:";
+    (!open.is_empty()).then(|| format!("{head}\n{}", lines.join("\n")))
+}
+
+/// The declarations that match no change. One that stays in a repository would excuse a later mistake.
+pub fn unmatched<'d>(diff: &api::ConfigurationDiff, declared: &'d [String]) -> Vec<&'d str> {
+    let changed = diff
+        .changes
+        .iter()
+        .filter_map(|it| Some((it.method.as_ref()?, it.endpoint.as_ref()?)));
+    let changed: Vec<_> = changed.collect();
+    let is_matched = |declared: &str| {
+        let finding = declared.split(':').next().unwrap_or_default();
+        // The other findings have no candidates, so any change of their endpoint will do.
+        let is_unlisted = !["removed", "rejections-gone"]
+            .iter()
+            .any(|it| covers(finding, it));
+        diff.declarable
+            .iter()
+            .any(|it| covers(declared, &it.expect))
+            || (is_unlisted && !declared.contains('/'))
+            || (is_unlisted
+                && changed
+                    .iter()
+                    .any(|(method, path)| covers(declared, &format!("{finding}:{method} {path}"))))
+    };
+    declared
+        .iter()
+        .map(String::as_str)
+        .filter(|it| !is_matched(it))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_file_from_windows_with_comments_is_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let text =
+            "\u{feff}# why\r\nremoved:/old # moved\r\n\r\n--expect 'client-errors:GET /a'\r\n";
+        std::fs::write(dir.path().join("expect"), text).expect("written");
+        let read = of_directory(dir.path()).expect("read");
+        assert_eq!(read, ["removed:/old", "client-errors:GET /a"]);
+    }
+
+    #[test]
+    fn undeclared_changes_and_stale_declarations_are_named() {
+        let diff = json!({
+            "fleet": "edge", "from": 1, "to": 2, "endpoints_added": 0, "endpoints_changed": 0,
+            "endpoints_removed": 2, "changes": [], "unified": "", "declarable": [
+                {"expect": "removed:GET /old", "description": "GET /old is removed"},
+                {"expect": "removed:GET /orders", "description": "GET /orders is removed"},
+            ],
+        });
+        let diff = serde_json::from_value(diff).expect("a diff");
+        let declared = [
+            "removed:/old".to_owned(),
+            "rejections-gone:/admin".to_owned(),
+        ];
+        let text = undeclared(&diff, &declared).expect("one is left");
+        assert!(
+            text.ends_with(":\n  GET /orders is removed: --expect 'removed:GET /orders'"),
+            "{text}"
+        );
+        assert_eq!(unmatched(&diff, &declared), ["rejections-gone:/admin"]);
+        assert_eq!(undeclared(&diff, &["Removed:/o*".to_owned()]), None);
+    }
+}

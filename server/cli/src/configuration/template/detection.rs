@@ -1,0 +1,91 @@
+//! Tells a template from a plain document, which may hold `{{` for other reasons, such as Lua tables.
+
+use std::path::Path;
+
+use krakend_bundle::Layout;
+use krakend_document::Format;
+
+use super::layout::has_usual_directories;
+
+/// The words that begin an action which decides what the document contains.
+const STRUCTURAL_WORDS: [&str; 7] = ["if", "else", "range", "with", "end", "template", "include"];
+
+/// The text of each action, without its trim marker.
+fn actions(text: &str) -> impl Iterator<Item = &str> {
+    let starts = text.split("{{").skip(1);
+    starts.filter_map(|it| Some(it.split_once("}}")?.0.trim_start_matches(['-', ' '])))
+}
+
+fn prints_variable(action: &str) -> bool {
+    action.starts_with("env ")
+}
+
+pub(super) fn reads_variables(text: &str) -> bool {
+    let has_call = |action: &str| {
+        let mut calls = action.match_indices("env ");
+        calls.any(|(at, name)| action[at + name.len()..].starts_with(['"', '`', '\\']))
+    };
+    actions(text).any(|it| prints_variable(it) || has_call(it))
+}
+
+/// Authors put actions into comments to keep the file valid for their editor. A conversion to JSON would drop them.
+fn has_commented_actions(main: &str, text: &str) -> bool {
+    let comments = text.lines().filter_map(|it| Some(it.split_once('#')?.1));
+    let mut words = comments
+        .flat_map(actions)
+        .filter_map(|it| it.split(' ').next());
+    Format::of_path(main) != Format::Json && words.any(|it| STRUCTURAL_WORDS.contains(&it))
+}
+
+/// Whether the file can only be a template.
+pub(super) fn is_certainly_template(main: &str, text: &str) -> bool {
+    main.ends_with(".tmpl") || (text.contains("{{") && Format::of_path(main).parse(text).is_err())
+}
+
+/// Whether a file that is published without its directory is rendered as a template. Nodes can render a valid document themselves,
+/// unless it needs other files, or its conversion to JSON changes its actions.
+pub fn is_single_template(main: &str, text: &str) -> bool {
+    let is_escaped =
+        Format::of_path(main) != Format::Json && actions(text).any(|it| it.contains('"'));
+    let may_need_files = actions(text).any(|it| !prints_variable(it));
+    is_certainly_template(main, text)
+        || has_commented_actions(main, text)
+        || (is_escaped && (Layout::is_enabled() || reads_variables(text)))
+        || (may_need_files && Layout::is_enabled())
+}
+
+/// Whether the main file of a directory is rendered.
+pub fn may_be_template(main: &str, text: &str, dir: &Path) -> bool {
+    let has_sign = Layout::is_enabled()
+        || Layout::from_environment("") != Layout::default()
+        || has_usual_directories(dir)
+        || reads_variables(text)
+        || has_commented_actions(main, text);
+    is_certainly_template(main, text) || (text.contains("{{") && has_sign)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn actions_in_comments_make_a_valid_file_a_template() {
+        for (main, line) in [("a.yaml", "a: 1"), ("a.toml", "a = 1")] {
+            let text = format!("# {{{{- if .stage.debug }}}}\n{line} # {{{{ end }}}}\n");
+            assert!(
+                is_single_template(main, &text) && may_be_template(main, &text, Path::new("none"))
+            );
+            assert!(!has_commented_actions(
+                main,
+                &format!("# see {{{{.Id}}}}\n{line}\n")
+            ));
+        }
+    }
+
+    #[test]
+    fn a_variable_is_read_anywhere_in_an_action_but_not_in_a_lua_table() {
+        assert!(reads_variables("{{ if eq (env `STAGE`) `dev` }}"));
+        assert!(reads_variables(r#"{{ default "a" (env "X") }}"#));
+        assert!(!reads_variables("t = {{a = 1, env = 2}}"));
+    }
+}

@@ -1,0 +1,145 @@
+//! `fleets check`: the external checks of a fleet's policy.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
+use http::Method;
+use krakend_api as api;
+
+use crate::{
+    Output,
+    client::{ApiClient, Ask},
+    commands::{delete, encode, read},
+    fleets::path,
+};
+
+#[derive(clap::Subcommand)]
+pub enum Checks {
+    /// Add or replace a check; needs an admin's token
+    ///
+    /// The leader asks it during each window. Two failures in a row fail the rollout; a check without a result pauses it.
+    Set(Box<SetCheck>),
+    /// Remove a check; needs an admin's token
+    Remove {
+        /// Its name, as in `fleets policy`
+        name: String,
+        /// Fleet to use
+        #[arg(long, default_value = "default")]
+        fleet: String,
+    },
+}
+
+#[derive(clap::Args)]
+pub struct SetCheck {
+    /// Its name in messages
+    name: String,
+    /// Fleet to use
+    #[arg(long, default_value = "default")]
+    fleet: String,
+    /// The Prometheus server to query
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "query",
+        required_unless_present = "webhook"
+    )]
+    prometheus: Option<String>,
+    /// An instant query. It may use ${fleet}, ${version}, ${window}, ${new_nodes} and ${old_nodes}
+    #[arg(long, value_name = "PROMQL", requires = "prometheus")]
+    query: Option<String>,
+    /// The lowest value that passes
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        requires = "query",
+        allow_negative_numbers = true
+    )]
+    min: Option<f64>,
+    /// The highest value that passes
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        requires = "query",
+        allow_negative_numbers = true
+    )]
+    max: Option<f64>,
+    /// A URL that gets a POST about the rollout, and lets it pass with 2xx
+    #[arg(long, value_name = "URL", conflicts_with = "prometheus")]
+    webhook: Option<String>,
+    /// File with a bearer token, or with the whole value of the Authorization header
+    #[arg(long, value_name = "FILE")]
+    authorization_file: Option<PathBuf>,
+    /// Certificates (PEM) to trust for this check instead of the managers' own
+    #[arg(long, value_name = "FILE")]
+    check_ca_file: Option<PathBuf>,
+}
+
+impl Checks {
+    pub fn fleet(&self) -> &str {
+        match self {
+            Self::Set(set) => &set.fleet,
+            Self::Remove { fleet, .. } => fleet,
+        }
+    }
+
+    pub async fn run(&self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+        let fleet = self.fleet();
+        let before = super::of(client, fleet).await?;
+        super::require_judge(&before)?;
+        let path = |name: &str| path(fleet, &format!("/policy/checks/{}", encode(name)));
+        match self {
+            Self::Set(set) => {
+                let request = Ask {
+                    method: Method::PUT,
+                    ..Ask::post(path(&set.name), &serde_json::to_value(set.request()?)?)
+                };
+                client.ask(request).await?;
+            }
+            Self::Remove { name, .. } => {
+                let is_known = before.checks.iter().any(|it| it.name == *name);
+                ensure!(
+                    is_known,
+                    "fleet {fleet} has no check {name}: `fleets policy` lists them"
+                );
+                delete(client, &path(name)).await?;
+            }
+        }
+        output.print(&super::of(client, fleet).await?, super::shown)
+    }
+}
+
+impl SetCheck {
+    fn request(&self) -> anyhow::Result<api::ExternalCheckRequest> {
+        let text = |file: &PathBuf| {
+            krakend_settings::decode(&read(file)?)
+                .with_context(|| format!("reading {}", file.display()))
+        };
+        Ok(api::ExternalCheckRequest {
+            prometheus: self.prometheus.clone(),
+            query: self.query.clone(),
+            min: self.min,
+            max: self.max,
+            webhook: self.webhook.clone(),
+            authorization: self.authorization_file.as_ref().map(text).transpose()?,
+            ca_pem: self.check_ca_file.as_ref().map(text).transpose()?,
+        })
+    }
+}
+
+/// `payments: sum(…) at most 0.1, from http://prometheus:9090`
+pub fn describe(check: &api::ExternalCheck) -> String {
+    let (name, url) = (&check.name, &check.url);
+    let Some(query) = &check.query else {
+        return format!("{name}: webhook {url}");
+    };
+    let bounds = [
+        check.min.map(|it| format!("at least {it}")),
+        check.max.map(|it| format!("at most {it}")),
+    ];
+    let bounds = bounds
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(" and ");
+    format!("{name}: {query} {bounds}, from {url}")
+}

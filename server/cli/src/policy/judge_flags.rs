@@ -1,0 +1,161 @@
+//! The judge's settings as flags: of `fleets policy`, and of whatever starts a rollout.
+
+use krakend_api as api;
+use krakend_settings::parse_duration;
+
+use crate::{commands::encode, tables::span};
+
+const HEADING: &str = "Judge";
+
+#[derive(Clone, Debug, Default, PartialEq, clap::Args)]
+pub struct JudgeFlags {
+    /// Tolerate so many percentage points more 5xx [default: 0]
+    #[arg(long, value_name = "POINTS", value_parser = points, help_heading = HEADING)]
+    error_margin: Option<f64>,
+    /// Tolerate so many percentage points more 4xx [default: 2]
+    #[arg(long, value_name = "POINTS", value_parser = points, help_heading = HEADING)]
+    client_error_margin: Option<f64>,
+    /// A percentile may grow by this factor, plus --latency-margin [default: 1.5]
+    #[arg(long, value_name = "FACTOR", value_parser = factor, help_heading = HEADING)]
+    latency_factor: Option<f64>,
+    /// In milliseconds [default: 50]
+    #[arg(long, value_name = "MS", value_parser = milliseconds, help_heading = HEADING)]
+    latency_margin: Option<u32>,
+    /// With fewer requests on the switched nodes a window is not judged [default: 20]
+    #[arg(long, value_name = "COUNT", help_heading = HEADING)]
+    min_requests: Option<u32>,
+    /// Time after a switch that does not count for latency [default: a third of the window, at most 30s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
+    warm_up: Option<u64>,
+    /// Never judge this endpoint: /health, "GET /reports" or "/admin/*"; can be repeated. `none` empties a fleet's list
+    #[arg(long, value_name = "ENDPOINT", value_delimiter = ',', help_heading = HEADING)]
+    exclude: Vec<String>,
+}
+
+fn number(text: &str, unit: &str) -> Result<f64, String> {
+    let number = text
+        .trim()
+        .trim_end_matches(unit)
+        .trim()
+        .parse::<f64>()
+        .ok();
+    let number = number.filter(|it| it.is_finite() && *it >= 0.0);
+    number.ok_or_else(|| "write a number such as 1.5".into())
+}
+
+fn points(text: &str) -> Result<f64, String> {
+    number(text, "%")
+}
+
+fn factor(text: &str) -> Result<f64, String> {
+    number(text, "x")
+}
+
+fn milliseconds(text: &str) -> Result<u32, String> {
+    let number = text.trim().trim_end_matches("ms").trim().parse();
+    number.map_err(|_| "write milliseconds, such as 200 or 200ms".into())
+}
+
+impl JudgeFlags {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The settings with what the flags name changed, and the rest kept. `--exclude` replaces the whole list.
+    pub fn over(&self, kept: api::JudgeSettings) -> api::JudgeSettings {
+        let named = self
+            .exclude
+            .iter()
+            .filter(|it| !it.eq_ignore_ascii_case("none"));
+        api::JudgeSettings {
+            error_margin: self.error_margin.or(kept.error_margin),
+            client_error_margin: self.client_error_margin.or(kept.client_error_margin),
+            latency_factor: self.latency_factor.or(kept.latency_factor),
+            latency_margin_ms: self.latency_margin.or(kept.latency_margin_ms),
+            min_requests: self.min_requests.or(kept.min_requests),
+            warm_up_s: self.warm_up.or(kept.warm_up_s),
+            exclude: if self.exclude.is_empty() {
+                kept.exclude
+            } else {
+                named.cloned().collect()
+            },
+        }
+    }
+
+    /// As parameters of a query, each `key=value`.
+    pub fn parameters(&self) -> Vec<String> {
+        let named = self.over(api::JudgeSettings::default());
+        let pairs = [
+            ("error_margin", text(named.error_margin)),
+            ("client_error_margin", text(named.client_error_margin)),
+            ("latency_factor", text(named.latency_factor)),
+            ("latency_margin_ms", text(named.latency_margin_ms)),
+            ("min_requests", text(named.min_requests)),
+            ("warm_up_s", text(named.warm_up_s)),
+            (
+                "exclude",
+                Some(named.exclude.join(",")).filter(|it| !it.is_empty()),
+            ),
+        ];
+        let given = pairs.into_iter();
+        given
+            .filter_map(|(key, value)| Some(format!("{key}={}", encode(&value?))))
+            .collect()
+    }
+}
+
+fn text(value: Option<impl ToString>) -> Option<String> {
+    value.map(|it| it.to_string())
+}
+
+/// The flags that make these settings; `None` for the defaults.
+pub fn as_typed(settings: &api::JudgeSettings) -> Option<String> {
+    let values = [
+        ("error-margin", text(settings.error_margin)),
+        ("client-error-margin", text(settings.client_error_margin)),
+        ("latency-factor", text(settings.latency_factor)),
+        ("latency-margin", text(settings.latency_margin_ms)),
+        ("min-requests", text(settings.min_requests)),
+        ("warm-up", settings.warm_up_s.map(span)),
+    ];
+    let values = values
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("--{name} {}", value?)));
+    let excluded = settings
+        .exclude
+        .iter()
+        .map(|it| format!("--exclude {}", quoted(it)));
+    Some(values.chain(excluded).collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty())
+}
+
+/// For a shell, into which people paste it.
+pub fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::made::typed;
+
+    fn flags(line: &str) -> JudgeFlags {
+        typed(line).expect("flags")
+    }
+
+    #[test]
+    fn flags_take_their_units_and_keep_what_they_do_not_name() {
+        let all = flags(
+            "--error-margin 0.5% --latency-factor 2x --latency-margin 200ms --exclude /a,/b*",
+        );
+        let settings = all.over(api::JudgeSettings::default());
+        assert_eq!(
+            as_typed(&settings).expect("flags"),
+            "--error-margin 0.5 --latency-factor 2 --latency-margin 200 --exclude '/a' --exclude '/b*'"
+        );
+        let emptied = flags("--exclude none").over(settings);
+        assert_eq!(
+            (emptied.exclude.len(), emptied.error_margin),
+            (0, Some(0.5))
+        );
+    }
+}

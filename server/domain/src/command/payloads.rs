@@ -1,0 +1,63 @@
+//! The records that commands carry.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{Digest, FleetName, GatewayKind, How, ManagerId, Millis, NodeId};
+
+/// Names and addresses of a manager.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManagerRecord {
+    pub id: ManagerId,
+    pub name: String,
+    pub raft_address: String,
+    pub node_address: String,
+    pub http_address: String,
+    pub version: String,
+}
+
+/// What a node says of itself when its session begins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRegistration {
+    pub node_id: NodeId,
+    /// Made with the node's data directory; tells two machines with one id apart.
+    pub store_id: Uuid,
+    pub fleet: FleetName,
+    pub name: String,
+    pub gateway_address: String,
+    pub gossip_address: String,
+    pub gateway: GatewayKind,
+    pub gateway_version: String,
+    pub version: String,
+    /// End of the lease that this registration gives.
+    pub lease_until_ms: Millis,
+}
+
+/// A new configuration version. The leader has parsed and checked it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Publication {
+    pub fleet: FleetName,
+    /// Digest of the version that the author started from; `None` for the first.
+    pub parent: Option<Digest>,
+    /// SHA-256 of the canonical form (RFC 8785).
+    pub digest: Digest,
+    /// The document as published, compressed with zstd.
+    pub body: Bytes,
+    /// Length of the document before compression.
+    pub size_bytes: u64,
+    pub author: String,
+    pub message: String,
+}
+
+/// A failed rollout's next attempt, with other options than the first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retry {
+    pub fleet: FleetName,
+    pub id: u64,
+    /// Overrides the options of the failed rollout.
+    pub how: How,
+    /// The finding that stopped it must not do so again.
+    pub accept: bool,
+    pub by: String,
+}

@@ -1,0 +1,139 @@
+//! Checks that another system performs for the judge. The leader asks them; the planner sees only their results.
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use super::{JudgeSettings, Reason, Rollout};
+use crate::{ClusterState, Millis};
+
+/// Of one fleet.
+pub const MAX_EXTERNAL_CHECKS: usize = 20;
+/// One failed or lost request decides nothing.
+const REPEATS_THAT_COUNT: u32 = 2;
+
+/// The part of a fleet's policy that instructs the judge.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct FleetJudge {
+    pub settings: JudgeSettings,
+    /// By name.
+    pub checks: BTreeMap<String, ExternalCheck>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ExternalCheck {
+    pub url: String,
+    pub kind: CheckKind,
+    pub authorization: Option<Credential>,
+    /// The authorities to trust instead of the machine's.
+    pub ca_pem: Option<String>,
+}
+
+/// Append at the end: the position is the stored format.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum CheckKind {
+    /// Every value of the query's result must lie within the bounds.
+    Prometheus {
+        query: String,
+        min: Option<f64>,
+        max: Option<f64>,
+    },
+    Webhook,
+}
+
+/// The value of an `Authorization` header, which no log shows.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credential(pub String);
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(hidden)")
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckOutcome {
+    Passed,
+    Failed,
+    /// It gave no usable response, so it says nothing about the version.
+    Unreachable,
+}
+
+/// A check's latest result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckResult {
+    pub outcome: CheckOutcome,
+    /// The value or the error, for people.
+    pub text: String,
+    pub asked_ms: Millis,
+    /// How many results in a row had this outcome.
+    pub repeats: u32,
+}
+
+impl CheckResult {
+    pub fn after(
+        previous: Option<&Self>,
+        outcome: CheckOutcome,
+        text: String,
+        asked_ms: Millis,
+    ) -> Self {
+        let same = previous.filter(|it| it.outcome == outcome);
+        Self {
+            outcome,
+            text,
+            asked_ms,
+            repeats: same.map_or(1, |it| it.repeats.saturating_add(1)),
+        }
+    }
+}
+
+/// All checks of a fleet together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum CheckStatus {
+    /// Each has passed since the window's planned end.
+    Passed,
+    /// Each has passed, but not all of them that late.
+    Passing,
+    Pending,
+    Unreachable(Reason),
+    Failed(Reason),
+}
+
+/// A finding that an operator has accepted counts as passed.
+pub(super) fn check_status(
+    rollout: &Rollout,
+    state: &ClusterState,
+    results: &BTreeMap<String, CheckResult>,
+) -> CheckStatus {
+    let window_end_ms = rollout.since_ms + rollout.rules.verify_ms;
+    let status = |name: &String| {
+        let Some(result) = results.get(name) else {
+            return CheckStatus::Pending;
+        };
+        let (name, text) = (name.clone(), result.text.clone());
+        let reason = match result.outcome {
+            CheckOutcome::Passed if result.asked_ms >= window_end_ms => return CheckStatus::Passed,
+            CheckOutcome::Passed => return CheckStatus::Passing,
+            CheckOutcome::Failed => Reason::CheckFailed { name, text },
+            CheckOutcome::Unreachable => Reason::CheckUnreachable { name, text },
+        };
+        if rollout.accepted.iter().any(|it| it.is_like(&reason)) {
+            CheckStatus::Passed
+        } else if result.repeats < REPEATS_THAT_COUNT {
+            CheckStatus::Pending
+        } else if result.outcome == CheckOutcome::Failed {
+            CheckStatus::Failed(reason)
+        } else {
+            CheckStatus::Unreachable(reason)
+        }
+    };
+    let severity = |it: &CheckStatus| match it {
+        CheckStatus::Passed => 0,
+        CheckStatus::Passing => 1,
+        CheckStatus::Pending => 2,
+        CheckStatus::Unreachable(_) => 3,
+        CheckStatus::Failed(_) => 4,
+    };
+    let statuses = state.fleet_judge(&rollout.fleet).checks.keys().map(status);
+    statuses.max_by_key(severity).unwrap_or(CheckStatus::Passed)
+}

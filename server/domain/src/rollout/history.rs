@@ -1,0 +1,250 @@
+//! The second baseline: how the switched nodes served before their switch.
+//!
+//! Only time in which the fleet served the version that the rollout replaces counts. Otherwise a failed attempt would excuse the next.
+//! Whole minutes come from the state, and parts of minutes from the leader's memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::batches::ZONE;
+use super::judge::total_requests;
+use super::{Batch, Phase, Rollout};
+use crate::series::{HOUR_MS, LiveSteps, MINUTE_MS, Packed, SeriesKey, Tier, floor};
+use crate::{ClusterState, Millis, NodeId};
+
+const USUAL_MINUTES: usize = 10;
+/// With fewer requests than this, older minutes are added for as long as the state has them by node.
+const ENOUGH_REQUESTS: u64 = 1_000;
+const MAX_MINUTES: u64 = 60;
+/// Nodes have followed an order after this time.
+const SETTLE_MS: u64 = 2_000;
+/// How many nodes of its zone are asked for the past that a new node lacks.
+const MAX_STAND_INS: usize = 5;
+/// Each batch reads the nodes of the earlier ones again. Beyond this many, the past of the old nodes stays unknown.
+const MAX_REREAD_NODES: usize = 100;
+
+/// One node's totals before its switch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct NodeHistory {
+    pub requests: u64,
+    pub covered_ms: u64,
+    pub restarts: u64,
+    pub memory_bytes: u64,
+}
+
+/// The past of one rollout's switched nodes. It grows batch by batch, because the state keeps the details for only an hour.
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    /// The switched nodes together, minute by minute, the last one before each switch first.
+    pub(super) minutes: Vec<Packed>,
+    /// Whether the whole fleet stands in for nodes that have no past.
+    pub(super) is_borrowed: bool,
+    pub(super) nodes: BTreeMap<NodeId, NodeHistory>,
+    /// The whole fleet before the latest batch, and the part of all switched nodes in it. The difference is the old nodes.
+    pub(super) fleet: Packed,
+    pub(super) switched: Packed,
+    /// The fleet's day before the rollout, with whatever versions, for endpoints that are rarely called.
+    pub(super) day: Option<Packed>,
+}
+
+struct Reader<'a> {
+    state: &'a ClusterState,
+    rollout: &'a Rollout,
+    live: Option<&'a LiveSteps>,
+}
+
+/// A minute, and the parts of it that count.
+struct Minute {
+    start_ms: Millis,
+    parts: Vec<Range<Millis>>,
+}
+
+impl History {
+    /// Adds the nodes that have switched since the last call.
+    pub fn update(&mut self, state: &ClusterState, rollout: &Rollout, live: Option<&LiveSteps>) {
+        let switched = rollout.members().filter(|it| it.ordered.is_some());
+        let switched: BTreeSet<_> = switched.map(|it| it.id).collect();
+        if self.nodes.keys().any(|id| !switched.contains(id)) {
+            *self = Self {
+                day: self.day.take(),
+                ..Self::default()
+            };
+        }
+        let reader = Reader {
+            state,
+            rollout,
+            live,
+        };
+        self.day.get_or_insert_with(|| reader.day());
+        for batch in &rollout.batches {
+            self.add_batch(&reader, batch);
+        }
+    }
+
+    fn add_batch(&mut self, reader: &Reader<'_>, batch: &Batch) {
+        let added = batch
+            .members()
+            .filter(|it| !self.nodes.contains_key(&it.id));
+        let added: Vec<_> = added
+            .filter_map(|it| Some((it.id, it.ordered?.1)))
+            .collect();
+        let Some(until_ms) = added.iter().map(|it| it.1).min() else {
+            return;
+        };
+        let mut minutes = reader.minutes(until_ms);
+        // Nodes differ, so each must weigh about as much in the past as in the window.
+        if !self.minutes.is_empty() {
+            minutes.truncate(self.minutes.len());
+        }
+        let mut own = Vec::new();
+        let mut needs_fleet = false;
+        let earlier = self.nodes.keys().take(MAX_REREAD_NODES);
+        let earlier = earlier.map(|id| merge_all(&reader.windows(&minutes, Some(*id))));
+        self.switched = merge_all(&earlier.collect::<Vec<_>>());
+        let is_complete = self.nodes.len() <= MAX_REREAD_NODES;
+        for (id, _) in added {
+            let windows = reader.windows(&minutes, Some(id));
+            let totals = NodeHistory::of(&windows);
+            self.nodes.insert(id, totals);
+            if totals.requests > 0 {
+                merge_each(&mut own, &windows);
+            } else if let Some(windows) = reader.stand_in(&minutes, id) {
+                merge_each(&mut own, &windows);
+            } else {
+                needs_fleet = true;
+            }
+        }
+        let fleet = reader.windows(&minutes, None);
+        self.fleet = merge_all(&fleet);
+        if needs_fleet {
+            (own, self.is_borrowed) = (fleet, true);
+        }
+        self.switched = if is_complete && !needs_fleet {
+            self.switched.merge(&merge_all(&own))
+        } else {
+            self.fleet.clone()
+        };
+        merge_each(&mut self.minutes, &own);
+    }
+}
+
+impl NodeHistory {
+    fn of(windows: &[Packed]) -> Self {
+        windows.iter().fold(Self::default(), |sum, window| {
+            let header = window.header();
+            Self {
+                requests: sum.requests + total_requests(window),
+                covered_ms: sum.covered_ms + header.covered_ms,
+                restarts: sum.restarts + header.restarts,
+                memory_bytes: sum.memory_bytes.max(header.memory_bytes),
+            }
+        })
+    }
+}
+
+impl Reader<'_> {
+    /// Newest first.
+    fn minutes(&self, until_ms: Millis) -> Vec<Minute> {
+        let periods = self.periods_of_serving_version(until_ms);
+        let (mut minutes, mut requests) = (Vec::new(), 0);
+        for age in 0..MAX_MINUTES {
+            let start_ms = floor(until_ms, MINUTE_MS).saturating_sub(age * MINUTE_MS);
+            let clip =
+                |it: &Range<Millis>| it.start.max(start_ms)..it.end.min(start_ms + MINUTE_MS);
+            let parts = periods.iter().map(clip).filter(|it| !it.is_empty());
+            let parts: Vec<_> = parts.collect();
+            if parts.is_empty() {
+                continue;
+            }
+            let minute = Minute { start_ms, parts };
+            requests += total_requests(&self.window(&minute, None));
+            minutes.push(minute);
+            if minutes.len() > USUAL_MINUTES && requests >= ENOUGH_REQUESTS {
+                break;
+            }
+        }
+        minutes
+    }
+
+    /// From the last change that reached all nodes, without the attempts that failed or were replaced since.
+    fn periods_of_serving_version(&self, until_ms: Millis) -> Vec<Range<Millis>> {
+        let (state, fleet) = (self.state, &self.rollout.fleet);
+        let serving = state.version(fleet, self.rollout.from);
+        let first_ms = serving.filter(|it| it.number > 1);
+        let mut start_ms = first_ms.map_or(0, |it| it.published_ms + SETTLE_MS);
+        let earlier = state.rollouts(fleet).filter(|it| it.id < self.rollout.id);
+        let mut periods = Vec::new();
+        for rollout in earlier.collect::<Vec<_>>().into_iter().rev() {
+            let members = rollout.batches.iter().flat_map(|it| &it.members);
+            let orders = members.filter_map(|it| Some(it.ordered?.1));
+            let Some(last_order_ms) = orders.max() else {
+                continue;
+            };
+            if rollout.phase == Phase::Complete {
+                periods.clear();
+                start_ms = start_ms.max(last_order_ms + SETTLE_MS);
+            } else {
+                periods.push(start_ms..rollout.started_ms);
+                start_ms = start_ms.max(rollout.ended_ms.unwrap_or(until_ms) + SETTLE_MS);
+            }
+        }
+        periods.push(start_ms..until_ms);
+        periods
+    }
+
+    /// Of one node, or of the fleet.
+    fn window(&self, minute: &Minute, node: Option<NodeId>) -> Packed {
+        let (start_ms, fleet) = (minute.start_ms, &self.rollout.fleet);
+        if minute.parts.iter().any(|it| it.end - it.start == MINUTE_MS) {
+            let key = match node {
+                Some(id) => SeriesKey::of_node(Tier::NodeDetail, start_ms, fleet, id),
+                None => SeriesKey::of_fleet(Tier::FleetMinute, start_ms, fleet),
+            };
+            return self.state.series(&key).unwrap_or_default();
+        }
+        let parts = minute.parts.iter();
+        let parts = parts.filter_map(|part| Some(self.live?.within(part, node)));
+        merge_all(&parts.collect::<Vec<_>>())
+    }
+
+    fn windows(&self, minutes: &[Minute], node: Option<NodeId>) -> Vec<Packed> {
+        minutes.iter().map(|it| self.window(it, node)).collect()
+    }
+
+    /// The past of another node in the same zone.
+    fn stand_in(&self, minutes: &[Minute], id: NodeId) -> Option<Vec<Packed>> {
+        let zone = self.state.label(id, ZONE)?;
+        let nodes = self.state.nodes_of(&self.rollout.fleet);
+        let peers = nodes.filter(|it| it.id != id && self.state.label(it.id, ZONE) == Some(zone));
+        let pasts = peers.map(|it| self.windows(minutes, Some(it.id)));
+        let mut pasts = pasts.take(MAX_STAND_INS);
+        pasts.find(|it| NodeHistory::of(it).requests > 0)
+    }
+
+    fn day(&self) -> Packed {
+        let end_ms = floor(self.rollout.started_ms, MINUTE_MS);
+        // The previous hour may not be folded yet.
+        let minutes_from = floor(end_ms, HOUR_MS).saturating_sub(HOUR_MS);
+        let minutes = (minutes_from..end_ms).step_by(MINUTE_MS as usize);
+        let hours = (1..=23).filter_map(|age| minutes_from.checked_sub(age * HOUR_MS));
+        let starts = minutes.map(|it| (Tier::FleetMinute, it));
+        let keys = (starts.chain(hours.map(|it| (Tier::FleetHour, it))))
+            .map(|(tier, start_ms)| SeriesKey::of_fleet(tier, start_ms, &self.rollout.fleet));
+        let windows = keys.filter_map(|key| self.state.series(&key));
+        merge_all(&windows.collect::<Vec<_>>())
+    }
+}
+
+fn merge_all(windows: &[Packed]) -> Packed {
+    let filled = windows.iter().filter(|it| !it.is_empty());
+    filled.fold(Packed::default(), |all, it| all.merge(it))
+}
+
+fn merge_each(sums: &mut Vec<Packed>, windows: &[Packed]) {
+    sums.resize(sums.len().max(windows.len()), Packed::default());
+    for (sum, window) in sums.iter_mut().zip(windows) {
+        if !window.is_empty() {
+            *sum = sum.merge(window);
+        }
+    }
+}

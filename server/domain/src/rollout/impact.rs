@@ -1,0 +1,72 @@
+//! What a change can do to each endpoint, as far as the difference between two configurations shows.
+
+use std::collections::BTreeMap;
+
+/// By path and method. The default knows no endpoint, and so assumes that anything may have changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Impact(pub BTreeMap<(String, String), EndpointImpact>);
+
+/// The default is an endpoint that the change does not touch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EndpointImpact {
+    /// Its rendered configuration, its files or the engine differ.
+    pub is_changed: bool,
+    pub is_added: bool,
+    pub is_removed: bool,
+    /// Something that can reject a request with 401 or 403 differs.
+    pub access_changed: bool,
+    /// A rate limit differs, so that fewer 429 cannot be put down to a refilled quota.
+    pub limit_changed: bool,
+    pub backends_changed: bool,
+    /// Its cache may be cold on a switched node.
+    pub has_cache: bool,
+    /// The URL patterns of its backends, before and after.
+    pub backends: Vec<String>,
+}
+
+pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
+    is_changed: true,
+    is_added: false,
+    is_removed: false,
+    access_changed: true,
+    limit_changed: true,
+    backends_changed: true,
+    has_cache: false,
+    backends: Vec::new(),
+};
+
+impl Impact {
+    pub(super) fn of(&self, path: &str, method: &str) -> &EndpointImpact {
+        let exact = self.0.get(&(path.into(), method.into()));
+        // Requests without a route come with any method.
+        let any_method = || self.0.get(&(path.into(), String::new()));
+        exact.or_else(any_method).unwrap_or(&UNKNOWN_IMPACT)
+    }
+
+    /// The paths and methods of the endpoints that call each backend, by [`backend_key`].
+    pub(super) fn callers(&self) -> BTreeMap<String, Vec<(&str, &str)>> {
+        let mut callers = BTreeMap::<_, Vec<_>>::new();
+        for ((path, method), impact) in &self.0 {
+            for pattern in &impact.backends {
+                let of_backend = callers.entry(backend_key(pattern)).or_default();
+                of_backend.push((path.as_str(), method.as_str()));
+            }
+        }
+        callers
+    }
+}
+
+/// A URL pattern without its parameters, which a KrakenD reports as `{{.Id}}` where the configuration has `{id}`.
+pub(super) fn backend_key(pattern: &str) -> String {
+    let mut depth = 0_u32;
+    let outside = pattern.trim_start_matches('/').chars().filter(|it| {
+        let was_outside = depth == 0;
+        match it {
+            '{' => depth += 1,
+            '}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        was_outside && depth == 0
+    });
+    outside.collect()
+}

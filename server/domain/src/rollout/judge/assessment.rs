@@ -1,0 +1,317 @@
+//! Decides whether one share, such as an endpoint's 5xx, is higher on the switched nodes than both baselines explain.
+
+use super::significance::dispersion;
+use crate::rollout::Share;
+
+/// The score from which a difference is confirmed, before the correction for the number of tests.
+const CONFIRMED_Z: f64 = 3.3;
+/// The score from which a window is extended to learn more.
+const SUSPECTED_Z: f64 = 1.5;
+/// Added to both where the change does not touch the subject, and so is an unlikely cause.
+const UNTOUCHED_Z: f64 = 1.5;
+/// The score of a difference that only supports or qualifies another.
+const SUPPORTING_Z: f64 = 2.0;
+/// The score from which an interval of the old nodes, or their past, counts as an incident.
+const INCIDENT_Z: f64 = 4.0;
+/// Fewer cases beyond the expected ones confirm nothing.
+const MIN_EXCESS: f64 = 5.0;
+/// When a window can be extended no more, so many cases at such odds need only a supporting score.
+const BLATANT_EXCESS: f64 = 20.0;
+const BLATANT_ODDS: f64 = 5.0;
+/// Nodes differ by zone and by client. Without a past that shows by how much, the odds must be at least these.
+const UNKNOWN_NODE_ODDS: f64 = 2.5;
+/// A baseline in which the new share would mean this many more cases is large enough to veto.
+const INFORMATIVE_EXCESS: f64 = 10.0;
+/// An increase by this share from the first sample on counts at once.
+const GROSS_INCREASE: f64 = 0.2;
+/// An increase by this share counts as soon as it outlasts a burst, however long all went well before.
+const COLLAPSE_INCREASE: f64 = 0.5;
+/// Smaller increases must outlast a burst of this length.
+const BURST_MS: u64 = 20_000;
+/// Without old nodes, a backend's incident looks like a fault that begins late. So that must outlast this time.
+const INCIDENT_MS: u64 = 120_000;
+/// With fewer requests a baseline counts as missing.
+pub(super) const MIN_BASELINE: u64 = 10;
+
+/// One interval on both sides.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pair {
+    pub old: Share,
+    pub new: Share,
+}
+
+/// One share over the window and before it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Series {
+    pub intervals: Vec<Pair>,
+    /// The switched nodes before their switch, minute by minute.
+    pub past: Vec<Share>,
+    /// The switched nodes before the latest batch, when the earlier ones had the change already.
+    pub latest_past: Share,
+    /// The old nodes at that time.
+    pub peers_past: Share,
+}
+
+/// How large a difference must be.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Threshold {
+    pub odds: f64,
+    /// The increase of the share.
+    pub margin: f64,
+    /// The share itself.
+    pub floor: f64,
+    /// Whether the change touches the subject.
+    pub is_touched: bool,
+    /// Whether single clients cause the cases, and can take them to another node.
+    pub follows_clients: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Certainty {
+    Suspected,
+    Confirmed,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Difference {
+    pub certainty: Certainty,
+    pub new: Share,
+    /// The higher one of the two.
+    pub baseline: Share,
+}
+
+/// The circumstances that all assessments of one judgement share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Context {
+    pub interval_ms: u64,
+    /// How many subjects could show a difference by chance.
+    pub tests: usize,
+    pub is_last_look: bool,
+}
+
+impl Series {
+    pub fn new_total(&self) -> Share {
+        self.intervals.iter().map(|it| it.new).sum()
+    }
+
+    pub fn old_total(&self) -> Share {
+        self.intervals.iter().map(|it| it.old).sum()
+    }
+
+    pub fn past_total(&self) -> Share {
+        self.past.iter().copied().sum()
+    }
+
+    /// The last two intervals.
+    pub fn recent(&self) -> Pair {
+        sum(&self.intervals[self.intervals.len().saturating_sub(2)..])
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        self.intervals
+            .resize(other.intervals.len(), Pair::default());
+        for (sum, more) in self.intervals.iter_mut().zip(&other.intervals) {
+            (sum.old, sum.new) = (sum.old + more.old, sum.new + more.new);
+        }
+        let minutes = self.past.len().max(other.past.len());
+        self.past.resize(minutes, Share::default());
+        for (sum, more) in self.past.iter_mut().zip(&other.past) {
+            *sum = *sum + *more;
+        }
+        self.latest_past = self.latest_past + other.latest_past;
+        self.peers_past = self.peers_past + other.peers_past;
+    }
+
+    /// Whether the past holds an incident that all nodes had, and that the old ones show to be over. It then explains nothing.
+    pub fn has_past_incident(&self) -> bool {
+        let (old, peers) = (self.old_total(), self.peers_past);
+        let is_over = peers.has_odds(2.0, old) && peers.z_score(old) >= INCIDENT_Z;
+        let own = self.past_total();
+        is_over && !(own.has_odds(1.3, peers) && own.z_score(peers) >= SUPPORTING_Z)
+    }
+
+    /// Whether clients have brought the cases with them: the old nodes lost many, or the switched ones had them before this batch.
+    fn has_moved(&self, whole: &Trial) -> bool {
+        let old = self.old_total();
+        let lost = -old.excess_over(self.peers_past);
+        let excess = whole.new.excess_over(whole.baseline);
+        let before = self.latest_past;
+        (self.peers_past.z_score(old) >= SUPPORTING_Z && lost >= excess / 4.0)
+            || (before.z_score(whole.baseline) >= INCIDENT_Z
+                && before.part() >= whole.baseline.part().midpoint(whole.new.part()))
+    }
+
+    /// Without the intervals in which the old nodes had an incident, which would drown a smaller difference.
+    fn calm_intervals(&self) -> Vec<Pair> {
+        let mut sorted: Vec<_> = self.intervals.iter().map(|it| it.old).collect();
+        sorted.sort_by(|a, b| a.part().total_cmp(&b.part()));
+        let usual: Share = sorted.iter().take(sorted.len().div_ceil(2)).copied().sum();
+        let is_calm =
+            |it: &&Pair| !it.old.has_odds(4.0, usual) || it.old.z_score(usual) < INCIDENT_Z;
+        self.intervals.iter().filter(is_calm).copied().collect()
+    }
+
+    /// `None` where the switched nodes are not worse, or there is no baseline.
+    pub fn assess(&self, threshold: Threshold, context: Context) -> Option<Difference> {
+        let intervals = self.calm_intervals();
+        let past = if self.has_past_incident() {
+            &[][..]
+        } else {
+            &self.past
+        };
+        if let Some(difference) = collapse(&intervals, past, threshold, context) {
+            return Some(difference);
+        }
+        let whole = Trial::new(&intervals, past, threshold)?;
+        let excess = whole.new.excess_over(whole.baseline);
+        if threshold.follows_clients && self.has_moved(&whole) {
+            return None;
+        }
+        let extra = if threshold.is_touched {
+            0.0
+        } else {
+            UNTOUCHED_Z
+        };
+        // Bonferroni's correction, on the scale of the normal distribution's tail.
+        let needed = (CONFIRMED_Z.powi(2) + 2.0 * (context.tests.max(1) as f64).ln()).sqrt();
+        let is_high =
+            |pair: &Pair| pair.new.part() >= whole.baseline.part().midpoint(whole.new.part());
+        let began_with_switch = intervals
+            .iter()
+            .find(|it| it.new.all > 0)
+            .is_some_and(is_high);
+        let burst_ms = if began_with_switch || sum(&intervals).old.all >= MIN_BASELINE {
+            BURST_MS
+        } else {
+            INCIDENT_MS
+        };
+        let burst = burst_ms.div_ceil(context.interval_ms) as usize;
+        let rest = Trial::new(
+            &without_worst(&intervals, whole.baseline, burst),
+            past,
+            threshold,
+        );
+        let lasts = |z: f64| rest.as_ref().is_some_and(|it| it.plain_z >= z);
+        let is_gross = threshold.is_touched
+            && began_with_switch
+            && whole.new.part() >= whole.baseline.part() + GROSS_INCREASE;
+        let is_ongoing = is_high(&self.recent());
+        // A short past limits the score for ever, however many requests fail.
+        let is_blatant =
+            excess >= BLATANT_EXCESS && whole.new.has_odds(BLATANT_ODDS, whole.baseline);
+        let needed = if context.is_last_look && is_blatant {
+            SUPPORTING_Z
+        } else {
+            needed
+        };
+        let certainty = if whole.z >= needed + extra
+            && excess >= MIN_EXCESS
+            && (is_gross || lasts(SUPPORTING_Z.min(needed - 0.5) + extra))
+        {
+            Certainty::Confirmed
+        } else if whole.plain_z >= SUSPECTED_Z + 2.0 * extra && (is_ongoing || lasts(1.0)) {
+            Certainty::Suspected
+        } else {
+            return None;
+        };
+        Some(Difference {
+            certainty,
+            new: whole.new,
+            baseline: whole.baseline,
+        })
+    }
+}
+
+/// Looks at the last intervals alone, because a long good window would dilute them and make them look like noise.
+fn collapse(
+    intervals: &[Pair],
+    past: &[Share],
+    threshold: Threshold,
+    context: Context,
+) -> Option<Difference> {
+    let count = BURST_MS.div_ceil(context.interval_ms) as usize + 1;
+    let last = &intervals[intervals.len().checked_sub(count)?..];
+    let is_collapsed =
+        |it: &Pair| it.old.all > 0 && it.new.part() >= it.old.part() + COLLAPSE_INCREASE;
+    if !threshold.is_touched || threshold.follows_clients || !last.iter().all(is_collapsed) {
+        return None;
+    }
+    let Trial {
+        new, baseline, z, ..
+    } = Trial::new(last, past, threshold)?;
+    let is_confirmed = new.part() >= baseline.part() + COLLAPSE_INCREASE
+        && new.excess_over(baseline) >= BLATANT_EXCESS
+        && z >= INCIDENT_Z;
+    is_confirmed.then_some(Difference {
+        certainty: Certainty::Confirmed,
+        new,
+        baseline,
+    })
+}
+
+/// Some intervals against both baselines.
+struct Trial {
+    new: Share,
+    baseline: Share,
+    /// As if requests failed independently.
+    plain_z: f64,
+    z: f64,
+}
+
+impl Trial {
+    /// `None` unless the difference reaches the threshold.
+    fn new(intervals: &[Pair], past: &[Share], threshold: Threshold) -> Option<Self> {
+        let Pair { old, new } = sum(intervals);
+        let before: Share = past.iter().copied().sum();
+        let lowest = [old, before].into_iter().filter(|it| it.all > 0);
+        let lowest = lowest.min_by(|a, b| a.part().total_cmp(&b.part()))?;
+        let agree = old.z_score(before).max(before.z_score(old)) < SUPPORTING_Z;
+        // Baselines that agree are one larger sample. A small one alone could never be exceeded, and would excuse anything.
+        let can_veto = |it: &Share| {
+            let expected = it.all as f64 * (new.part() - lowest.part());
+            it.all > 0 && (expected >= INFORMATIVE_EXCESS || (!agree && *it != lowest))
+        };
+        let vetoes: Vec<_> = [old, before].into_iter().filter(can_veto).collect();
+        let highest = vetoes.iter().max_by(|a, b| a.part().total_cmp(&b.part()));
+        let baseline = highest.copied().unwrap_or(old + before);
+        let odds = if vetoes.contains(&before) {
+            threshold.odds
+        } else {
+            threshold.odds.max(UNKNOWN_NODE_ODDS)
+        };
+        let is_large = new.has_odds(odds, baseline)
+            && new.part() >= threshold.floor.max(baseline.part() + threshold.margin);
+        let reference = if agree { old + before } else { baseline };
+        // A single baseline need not carry the whole proof, but must support it.
+        let allowance = CONFIRMED_Z - SUPPORTING_Z;
+        let supports = vetoes.iter().map(|it| new.z_score(*it) + allowance);
+        let plain_z = supports.fold(new.z_score(reference), f64::min);
+        let mut spread = dispersion(intervals.iter().map(|it| it.new));
+        if old.all < MIN_BASELINE {
+            spread = spread.max(dispersion(past.iter().copied()));
+        }
+        is_large.then_some(Self {
+            new,
+            baseline,
+            plain_z,
+            z: plain_z / spread.sqrt(),
+        })
+    }
+}
+
+fn sum(intervals: &[Pair]) -> Pair {
+    Pair {
+        old: intervals.iter().map(|it| it.old).sum(),
+        new: intervals.iter().map(|it| it.new).sum(),
+    }
+}
+
+/// Without the `length` adjacent intervals that hold the most excess.
+fn without_worst(intervals: &[Pair], baseline: Share, length: usize) -> Vec<Pair> {
+    let stretches = intervals.windows(length).enumerate();
+    let excesses = stretches.map(|(start, it)| (start, sum(it).new.excess_over(baseline)));
+    let worst = excesses.max_by(|a, b| a.1.total_cmp(&b.1));
+    worst.map_or_else(Vec::new, |(start, _)| {
+        [&intervals[..start], &intervals[start + length..]].concat()
+    })
+}

@@ -1,0 +1,190 @@
+//! Findings about latency. A percentile is too high when significantly more requests exceed its limit than the percentile allows.
+
+use super::assessment::{Difference, MIN_BASELINE, Series, Threshold};
+use super::target::{Latencies, Target, cache_misses, merged};
+use super::{Case, Findings};
+use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
+use crate::series::{Cells, Merged};
+
+/// The lower ones find a slowdown that a heavy tail or a small sample hides from the p99.
+const PERCENTILES: [u8; 3] = [99, 90, 50];
+const SLOW_ODDS: f64 = 2.0;
+const MIN_MISSES: u64 = 20;
+/// Failures and rejections are fast. With this much fewer of them, a higher latency means nothing.
+const MORE_SUCCESSES: f64 = 0.1;
+
+/// One percentile of one endpoint.
+struct Percentile {
+    series: Series,
+    new_ms: f64,
+    baseline_ms: f64,
+}
+
+pub(super) fn slow(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findings) {
+    let mut pooled = PERCENTILES.map(|_| Series::default());
+    let (mut all_new, mut all_old, mut pooled_targets) = (Merged::default(), Merged::default(), 0);
+    for target in targets {
+        let (impact, latencies) = (&target.impact, target.statistics.latencies());
+        let has_control = latencies.old.measured() >= MIN_BASELINE;
+        // A cold cache is slow. Without old nodes, so may be the backend of an untouched endpoint.
+        if (impact.has_cache && !impact.backends_changed) || !(impact.is_changed || has_control) {
+            continue;
+        }
+        let is_expected = target.is_expected(case, FindingKind::Slow);
+        let is_pooled = impact.is_changed && !is_expected;
+        let mut found = Vec::new();
+        for (percentile, pooled) in PERCENTILES.into_iter().zip(&mut pooled) {
+            let Some(it) = measure(case, target, &latencies, percentile) else {
+                continue;
+            };
+            if let Some(difference) = assess(&it.series, percentile, impact.is_changed, findings) {
+                let reason = reason(
+                    target.subject.clone(),
+                    percentile,
+                    it.new_ms,
+                    it.baseline_ms,
+                );
+                found.push((reason, difference.certainty));
+            }
+            if is_pooled {
+                pooled.add(&it.series);
+            }
+        }
+        if let Some((reason, certainty)) = found.into_iter().rev().max_by_key(|it| it.1) {
+            findings.add(reason, certainty, is_expected);
+        }
+        if is_pooled {
+            all_new.merge(&latencies.new);
+            all_old.merge(if has_control {
+                &latencies.old
+            } else {
+                &latencies.past
+            });
+            pooled_targets += 1;
+        }
+    }
+    for (percentile, series) in PERCENTILES.into_iter().zip(&pooled) {
+        let found = assess(series, percentile, true, findings).filter(|_| pooled_targets > 1);
+        let quantile = |it: &Merged| it.quantile(f64::from(percentile) / 100.0);
+        if let (Some(found), Some(new_ms), Some(old_ms)) =
+            (found, quantile(&all_new), quantile(&all_old))
+        {
+            let of = Subject::AllEndpoints;
+            let is_expected = case.accepts(FindingKind::Slow, Some(&of));
+            findings.add(
+                reason(of, percentile, new_ms, old_ms),
+                found.certainty,
+                is_expected,
+            );
+        }
+    }
+}
+
+/// `None` where this percentile cannot be compared.
+fn measure(
+    case: &Case<'_>,
+    target: &Target<'_>,
+    latencies: &Latencies,
+    percentile: u8,
+) -> Option<Percentile> {
+    let Latencies { new, old, past } = latencies;
+    let successes = |it: &Merged| (it.class(2) + it.class(3)) as f64 / it.requests().max(1) as f64;
+    let mut baselines = [old, past].into_iter().filter(|it| it.measured() > 0);
+    let tolerance = if percentile == 99 {
+        0.5
+    } else {
+        MORE_SUCCESSES
+    };
+    if baselines.any(|it| successes(new) >= successes(it) + tolerance) {
+        return None;
+    }
+    // The nodes of a distant zone make up the fleet's p99, but not its median. Only a node's own past shows where it stands.
+    let has_own_past = past.measured() >= MIN_BASELINE && !case.history.is_borrowed;
+    let can_be_stored = case.state.meta().feature_level >= JUDGE_LEVEL;
+    // A cold cache has a wider tail than its few earlier misses show.
+    let is_usable = match percentile {
+        99 => !target.impact.has_cache || !can_be_stored,
+        _ => has_own_past && can_be_stored,
+    };
+    if !is_usable {
+        return None;
+    }
+    let level = f64::from(percentile) / 100.0;
+    // With nodes in two zones, a small shift of traffic moves the median from one to the other.
+    let is_mixed = case.new_nodes.len() > 1 && percentile < 99;
+    let baseline_level = if is_mixed {
+        1.0 - (1.0 - level) / 4.0
+    } else {
+        level
+    };
+    let baseline_of = |it: &Merged| {
+        if target.impact.has_cache {
+            miss_latency_ms(it)
+        } else {
+            it.quantile(baseline_level)
+        }
+    };
+    let exceeding = |baseline_ms: f64| {
+        let limit = case.options.settings.latency_limit_ms(baseline_ms);
+        target.statistics.warm_series(&|cells: &Cells<'_>| {
+            let latencies = merged([cells]);
+            let all = latencies.measured();
+            let some = all - latencies.cumulative(&[limit])[0];
+            Share { some, all }
+        })
+    };
+    let (old_ms, past_ms) = (baseline_of(old), baseline_of(past));
+    let new_ms = new.quantile(level)?;
+    let lowest_ms = old_ms.into_iter().chain(past_ms).reduce(f64::min)?;
+    if new_ms <= case.options.settings.latency_limit_ms(lowest_ms) && !target.impact.is_changed {
+        return None;
+    }
+    let mut baseline_ms = old_ms.unwrap_or(lowest_ms);
+    let mut series = exceeding(baseline_ms);
+    if let Some(past_ms) = past_ms.filter(|it| *it > baseline_ms && !series.has_past_incident()) {
+        (baseline_ms, series) = (past_ms, exceeding(past_ms));
+    }
+    Some(Percentile {
+        series,
+        new_ms,
+        baseline_ms,
+    })
+}
+
+/// Misses are the slowest requests of a warm cache, and all requests of a cold one. A few of them understate their spread.
+fn miss_latency_ms(latencies: &Merged) -> Option<f64> {
+    (latencies.quantile(1.0)).filter(|_| cache_misses(latencies) >= MIN_MISSES)
+}
+
+fn assess(
+    series: &Series,
+    percentile: u8,
+    is_touched: bool,
+    findings: &Findings,
+) -> Option<Difference> {
+    let threshold = Threshold {
+        odds: SLOW_ODDS,
+        margin: 0.0,
+        floor: 1.0 - f64::from(percentile) / 100.0,
+        is_touched,
+        follows_clients: false,
+    };
+    series.assess(threshold, findings.context)
+}
+
+fn reason(of: Subject, percentile: u8, new_ms: f64, old_ms: f64) -> Reason {
+    let (new_ms, old_ms) = (new_ms.round() as u64, old_ms.round() as u64);
+    if percentile == 99 {
+        return Reason::Slow {
+            of,
+            new_p99_ms: new_ms,
+            old_p99_ms: old_ms,
+        };
+    }
+    Reason::SlowPercentile {
+        of,
+        percentile,
+        new_ms,
+        old_ms,
+    }
+}

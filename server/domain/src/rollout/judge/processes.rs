@@ -1,0 +1,84 @@
+//! Findings about the switched nodes themselves: crashes, leaks, and missing traffic.
+
+use super::Case;
+use crate::rollout::Reason;
+use crate::rollout::evidence::NodeObservation;
+use crate::rollout::history::NodeHistory;
+
+const MIB: u64 = 1 << 20;
+/// The requests that a node must be expected to get before it counts that it got none.
+const IDLE_REQUESTS: u64 = 20;
+/// After completion, fewer crashes in the fleet are put down to the machines.
+const MIN_WATCHED_CRASHES: u64 = 3;
+
+fn history(case: &Case<'_>, node: &NodeObservation) -> NodeHistory {
+    let known = case.history.nodes.get(&node.node.id);
+    known.copied().unwrap_or_default()
+}
+
+/// A canary must not crash at all. Of many nodes a tenth must, and twice as often as the old nodes and as they did before.
+pub(super) fn crashes(case: &Case<'_>) -> Option<Reason> {
+    let sum = |nodes: &[&NodeObservation]| nodes.iter().map(|it| it.crashes).sum::<u64>();
+    let (new, old) = (sum(case.new_nodes), sum(case.old_nodes));
+    let (new_nodes, old_nodes) = (case.new_nodes.len() as u64, case.old_nodes.len() as u64);
+    let exceeds_old = match old_nodes {
+        0 => new >= MIN_WATCHED_CRASHES || !case.rollout.is_watched(),
+        _ => new * old_nodes > 2 * old * new_nodes,
+    };
+    let window_ms = (case.until_ms - case.since_ms) as f64;
+    let usual = case.new_nodes.iter().map(|node| {
+        let before = history(case, node);
+        let scaled = before.restarts as f64 * window_ms / before.covered_ms.max(1) as f64;
+        scaled.max(before.restarts.min(1) as f64)
+    });
+    let exceeds_past = new as f64 > 2.0 * usual.sum::<f64>();
+    let worst = case.new_nodes.iter().max_by_key(|it| it.crashes)?;
+    (exceeds_old && exceeds_past && new * 10 >= new_nodes).then(|| Reason::Restarts {
+        node: worst.node.clone(),
+        restarts: worst.crashes,
+    })
+}
+
+/// Memory that is far above both baselines and still grows. A new process grows for a while, and a larger configuration takes more.
+pub(super) fn memory(case: &Case<'_>) -> Option<Reason> {
+    let of_old_nodes = case
+        .intervals
+        .iter()
+        .map(|it| it.old.all.header().memory_bytes);
+    let of_old_nodes = of_old_nodes.max().unwrap_or(0);
+    let baseline = |node: &NodeObservation| of_old_nodes.max(history(case, node).memory_bytes);
+    let leaking = case.new_nodes.iter().filter(|it| {
+        let old = baseline(it);
+        old > 0
+            && it.memory_bytes >= it.first_memory_bytes + 32 * MIB
+            && it.memory_bytes > old + old / 2 + 64 * MIB
+    });
+    let worst = leaking.max_by_key(|it| it.memory_bytes)?;
+    Some(Reason::Memory {
+        node: worst.node.clone(),
+        from_mib: worst.first_memory_bytes / MIB,
+        to_mib: worst.memory_bytes / MIB,
+        old_mib: baseline(worst) / MIB,
+    })
+}
+
+/// A switched node without requests, although the old nodes have many and it had many before.
+pub(super) fn idle(case: &Case<'_>) -> Option<Reason> {
+    let others: u64 = case.old_nodes.iter().map(|it| it.requests).sum();
+    let are_busy = others > 0 && others >= IDLE_REQUESTS * case.old_nodes.len() as u64;
+    let are_all_idle = case.new_nodes.iter().all(|it| it.requests == 0);
+    let is_idle = |it: &&&NodeObservation| {
+        let before = history(case, it);
+        let was_busy = before.requests * it.covered_ms >= IDLE_REQUESTS * before.covered_ms;
+        it.covered_ms > 0
+            && it.requests == 0
+            && was_busy
+            && (it.expects_traffic || are_all_idle)
+            && case.state.draining(it.node.id).is_none()
+    };
+    let idle = case.new_nodes.iter().find(is_idle).filter(|_| are_busy)?;
+    Some(Reason::NoTraffic {
+        node: idle.node.clone(),
+        others,
+    })
+}

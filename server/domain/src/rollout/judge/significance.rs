@@ -1,0 +1,135 @@
+//! Whether one share exceeds another by more than chance.
+//!
+//! The measure is the signed root of the likelihood ratio (G-test), which reads like a number of standard deviations and, unlike the
+//! normal approximation, holds for shares near 0 and 1. Real failures come in clusters, so it is divided by the root of the observed
+//! dispersion, as in a quasi-binomial model (McCullagh and Nelder, Generalized Linear Models, 4.5).
+
+use std::iter::Sum;
+use std::ops::{Add, Sub};
+
+use crate::rollout::Share;
+
+impl Share {
+    pub(in crate::rollout) fn part(self) -> f64 {
+        self.some as f64 / self.all.max(1) as f64
+    }
+
+    /// The share of the other cases.
+    pub(super) fn inverted(self) -> Self {
+        Self {
+            some: self.all - self.some,
+            all: self.all,
+        }
+    }
+
+    /// The number of cases beyond those that `baseline` predicts.
+    pub(super) fn excess_over(self, baseline: Self) -> f64 {
+        self.some as f64 - self.all as f64 * baseline.part()
+    }
+
+    /// Whether its odds are at least `times` those of `baseline`. For small shares that is their ratio.
+    pub(super) fn has_odds(self, times: f64, baseline: Self) -> bool {
+        let (own, other) = (self.part(), baseline.part());
+        own > other && own * (1.0 - other) >= times * other * (1.0 - own)
+    }
+
+    /// How far it lies above `baseline`; 0 if it does not.
+    pub(super) fn z_score(self, baseline: Self) -> f64 {
+        if self.all == 0 || baseline.all == 0 {
+            return 0.0;
+        }
+        let common = (self + baseline).part();
+        // Yates' correction: half a case moves to the baseline.
+        let cells = [(self, -0.5), (baseline, 0.5)].map(|(share, shift)| {
+            let all = share.all as f64;
+            (share.some as f64 + shift, all * common, all)
+        });
+        if cells[0].0 <= cells[0].1 {
+            return 0.0;
+        }
+        let term = |observed: f64, expected: f64| observed * (observed / expected).ln();
+        let deviance = cells.map(|(observed, expected, all)| {
+            term(observed, expected) + term(all - observed, all - expected)
+        });
+        (2.0 * deviance.iter().sum::<f64>()).max(0.0).sqrt()
+    }
+}
+
+/// How many times more the shares vary than independent requests would (Pearson's statistic for each degree of freedom); at least 1.
+pub(super) fn dispersion(shares: impl Iterator<Item = Share> + Clone) -> f64 {
+    let shares = shares.filter(|it| it.all > 0);
+    let (count, mean) = (shares.clone().count(), shares.clone().sum::<Share>());
+    let variance = mean.part() * (1.0 - mean.part());
+    if count < 2 || variance == 0.0 {
+        return 1.0;
+    }
+    let squares = shares.map(|it| it.excess_over(mean).powi(2) / (it.all as f64 * variance));
+    (squares.sum::<f64>() / (count - 1) as f64).max(1.0)
+}
+
+impl Add for Share {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            some: self.some + other.some,
+            all: self.all + other.all,
+        }
+    }
+}
+
+impl Sub for Share {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        let all = self.all.saturating_sub(other.all);
+        let some = self.some.saturating_sub(other.some).min(all);
+        Self { some, all }
+    }
+}
+
+impl Sum for Share {
+    fn sum<I: Iterator<Item = Self>>(shares: I) -> Self {
+        shares.fold(Self::default(), Add::add)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn share(some: u64, all: u64) -> Share {
+        Share { some, all }
+    }
+
+    #[test]
+    fn the_score_is_close_to_that_of_fishers_exact_test() {
+        // One-sided p of Fisher's test, as a normal quantile: 1/184756, 1/462.
+        for (new, old, exact) in [
+            (share(10, 10), share(0, 10), 4.40),
+            (share(5, 5), share(0, 6), 2.85),
+        ] {
+            let score = new.z_score(old);
+            assert!((score - exact).abs() < 0.2, "{score} for {exact}");
+        }
+    }
+
+    #[test]
+    fn a_lower_equal_or_empty_share_scores_zero() {
+        for (new, old) in [
+            ((1, 10), (5, 10)),
+            ((9, 9), (4, 4)),
+            ((0, 9), (0, 4)),
+            ((3, 3), (0, 0)),
+        ] {
+            assert_eq!(share(new.0, new.1).z_score(share(old.0, old.1)), 0.0);
+        }
+    }
+
+    #[test]
+    fn a_burst_is_dispersed_and_a_steady_rate_is_not() {
+        let of = |counts: [u64; 4]| dispersion(counts.into_iter().map(|it| share(it, 1_000)));
+        assert_eq!(of([9, 11, 10, 10]), 1.0);
+        assert!(of([0, 40, 0, 0]) > 30.0);
+    }
+}

@@ -1,0 +1,325 @@
+//! Findings about status codes: more 5xx, more 4xx, redirects, and rejections that are gone.
+
+use super::assessment::{Certainty, MIN_BASELINE, Series, Threshold};
+use super::target::{Metric, MissFailures, Target, count, is_rejection};
+use super::{Case, Findings, Note};
+use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
+use crate::series::Cells;
+
+const ERROR_ODDS: f64 = 1.5;
+/// Backends vary over time. Without old nodes, nothing shows by how much they do now.
+const UNCONTROLLED_ERROR_ODDS: f64 = 1.8;
+const CLIENT_ERROR_ODDS: f64 = 1.8;
+/// Redirects are normal responses, so only a gross increase counts.
+const REDIRECT_MARGIN: f64 = 0.2;
+/// Rejections are gone when they fall to a fifth.
+const GONE_ODDS: f64 = 5.0;
+/// Fewer can be a single client that has mended its token.
+const GONE_MARGIN: f64 = 0.003;
+/// However much a cold cache may explain, it does not excuse more failures than this.
+const MAX_COLD_SHARE: f64 = 0.9;
+/// From this share on, failures on both sides are worth a note, and such an increase on both sides is an outage.
+const FAILING_SHARE: f64 = 0.05;
+const MIN_FAILURES: u64 = 5;
+
+/// Rejected requests never reach a backend, so a changed validator or limit must not move the share.
+pub(super) fn server_errors(cells: &Cells<'_>) -> Share {
+    Share {
+        some: count(cells, |it| it / 100 == 5),
+        all: count(cells, |it| !is_rejection(it)),
+    }
+}
+
+pub(super) fn failed_calls(cells: &Cells<'_>) -> Share {
+    let counter = |id| cells.counters().find(|it| it.0 == id).map_or(0, |it| it.1);
+    Share {
+        some: counter(Cells::ERRORS).min(counter(Cells::CALLS)),
+        all: counter(Cells::CALLS),
+    }
+}
+
+fn of_statuses(is_wanted: impl Fn(u64) -> bool) -> impl Fn(&Cells<'_>) -> Share {
+    move |cells| Share {
+        some: count(cells, &is_wanted),
+        all: count(cells, |_| true),
+    }
+}
+
+/// Judges each target, then the changed ones together as `pool`, because failures may be spread thinly.
+pub(super) fn errors(
+    case: &Case<'_>,
+    targets: &[Target<'_>],
+    metric: Metric<'_>,
+    pool: Subject,
+    findings: &mut Findings,
+) {
+    let threshold = |series: &Series, is_touched, floor| Threshold {
+        odds: if series.old_total().all >= MIN_BASELINE {
+            ERROR_ODDS
+        } else {
+            UNCONTROLLED_ERROR_ODDS
+        },
+        margin: case.options.settings.error_margin(),
+        floor,
+        is_touched,
+        follows_clients: false,
+    };
+    let (mut pooled, mut pooled_targets, mut unjudged) = (Series::default(), 0, Share::default());
+    for target in targets {
+        let (impact, of) = (&target.impact, target.subject.clone());
+        let mut series = target.statistics.series(metric);
+        // The day includes other versions and failed attempts, so it can show that something worked, but excuses nothing.
+        let day = target.statistics.of_day(metric);
+        if baseline(&series).all < MIN_BASELINE && day.part() < FAILING_SHARE {
+            series.past.push(day);
+        }
+        let (new, old) = (series.new_total(), baseline(&series));
+        let is_expected = target.is_expected(case, FindingKind::Errors);
+        let has_control = series.old_total().all >= MIN_BASELINE;
+        let threshold = threshold(&series, impact.is_changed, cold_floor(target, metric));
+        if let Some(found) = series.assess(threshold, findings.context) {
+            // Without old nodes, an untouched endpoint that begins to fail is more likely its backend's doing.
+            if impact.is_changed || (has_control && !impact.has_cache) {
+                let (of, new, old) = (of.clone(), found.new, found.baseline);
+                findings.add(
+                    Reason::Errors { of, new, old },
+                    found.certainty,
+                    is_expected,
+                );
+            }
+        } else if is_failing(new) && is_failing(old) && pool == Subject::AllEndpoints {
+            let of = of.clone();
+            findings.notes.push(Note::FailsAlike { of, new, old });
+        }
+        if old.all < MIN_BASELINE && old.some == 0 {
+            if !is_expected {
+                unjudged = unjudged + new;
+            }
+            if findings.has_baseline && impact.is_changed && mostly_fails(new, MIN_BASELINE) {
+                findings.add(
+                    Reason::Errors { of, new, old },
+                    Certainty::Confirmed,
+                    is_expected,
+                );
+            } else if old.all == 0 && is_failing(new) && pool == Subject::AllEndpoints {
+                findings.notes.push(Note::NoBaseline { of, new });
+            }
+        }
+        let is_comparable = !impact.is_added && !impact.has_cache && !is_failing(old);
+        if impact.is_changed && is_comparable && !is_expected {
+            pooled.add(&series);
+            pooled_targets += 1;
+        }
+    }
+    let is_expected = case.accepts(FindingKind::Errors, Some(&pool));
+    let found = pooled.assess(threshold(&pooled, true, 0.0), findings.context);
+    if let Some(found) = found.filter(|_| pooled_targets > 1) {
+        let (of, new, old) = (pool.clone(), found.new, found.baseline);
+        findings.add(
+            Reason::Errors { of, new, old },
+            found.certainty,
+            is_expected,
+        );
+    }
+    if !findings.has_baseline && mostly_fails(unjudged, MIN_BASELINE) {
+        let (of, new, old) = (pool, unjudged, Share::default());
+        findings.add(
+            Reason::Errors { of, new, old },
+            Certainty::Confirmed,
+            is_expected,
+        );
+    }
+}
+
+/// A cold cache passes on the failures that a warm one hides.
+fn cold_floor(target: &Target<'_>, metric: Metric<'_>) -> f64 {
+    if !target.impact.has_cache {
+        return 0.0;
+    }
+    let MissFailures { baseline, new } = target.statistics.failures_of_misses(metric);
+    // Twice the usual share of the misses may fail. With no miss to go by, that share is a half (Laplace's rule).
+    let tolerated = 2.0 * (baseline.some + 1) as f64 / (baseline.all + 2) as f64;
+    let tolerated = if baseline.some == 0 {
+        tolerated.min(MAX_COLD_SHARE)
+    } else {
+        tolerated
+    };
+    let requests = target.statistics.series(metric).new_total().all.max(1);
+    (tolerated * new.all as f64 / requests as f64).min(MAX_COLD_SHARE)
+}
+
+fn baseline(series: &Series) -> Share {
+    series.old_total() + series.past_total()
+}
+
+fn is_failing(share: Share) -> bool {
+    share.some >= MIN_FAILURES && share.part() >= FAILING_SHARE
+}
+
+fn mostly_fails(share: Share, min_requests: u64) -> bool {
+    share.all >= min_requests && share.part() > 0.5
+}
+
+/// Only a changed endpoint can reject other requests than before; on the others, clients are the cause.
+pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findings) {
+    let threshold = Threshold {
+        odds: CLIENT_ERROR_ODDS,
+        margin: case.options.settings.client_error_margin(),
+        floor: 0.0,
+        is_touched: true,
+        follows_clients: true,
+    };
+    let (mut pooled, mut pooled_targets) = (Series::default(), 0);
+    for target in targets.iter().filter(|it| it.impact.is_changed) {
+        let impact = &target.impact;
+        // Requests that used to fail outright may well get 4xx after a fix.
+        let errors = target.statistics.series(&server_errors);
+        if baseline(&errors).part() >= errors.new_total().part() + FAILING_SHARE {
+            continue;
+        }
+        // A refilled quota must not move the share.
+        let counts = |status: u64| status != 429 || impact.limit_changed;
+        let among = |is_wanted: fn(u64) -> bool| {
+            move |cells: &Cells<'_>| Share {
+                some: count(cells, |it| counts(it) && is_wanted(it)),
+                all: count(cells, counts),
+            }
+        };
+        let all = target.statistics.series(&among(|it| it / 100 == 4));
+        let passed_on = among(|it| it / 100 == 4 && !is_rejection(it));
+        let floor = cold_floor(target, &passed_on);
+        let found = [
+            (target.statistics.series(&passed_on))
+                .assess(Threshold { floor, ..threshold }, findings.context),
+            (target.statistics.series(&among(is_rejection))).assess(threshold, findings.context),
+        ];
+        let is_expected = target.is_expected(case, FindingKind::ClientErrors);
+        if let Some(found) = found
+            .into_iter()
+            .rev()
+            .flatten()
+            .max_by_key(|it| it.certainty)
+        {
+            let (of, new, old) = (target.subject.clone(), found.new, found.baseline);
+            findings.add(
+                Reason::ClientErrors { of, new, old },
+                found.certainty,
+                is_expected,
+            );
+        }
+        if !is_expected && !impact.is_added && !impact.has_cache {
+            pooled.add(&all);
+            pooled_targets += 1;
+        }
+    }
+    let found = pooled.assess(threshold, findings.context);
+    if let Some(found) = found.filter(|_| pooled_targets > 1) {
+        let of = Subject::AllEndpoints;
+        let is_expected = case.accepts(FindingKind::ClientErrors, Some(&of));
+        let (new, old) = (found.new, found.baseline);
+        findings.add(
+            Reason::ClientErrors { of, new, old },
+            found.certainty,
+            is_expected,
+        );
+    }
+}
+
+/// A redirect loop, as from `ssl_redirect` behind a balancer that ends TLS, looks healthy otherwise.
+pub(super) fn redirects(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findings) {
+    if case.state.meta().feature_level < JUDGE_LEVEL {
+        return;
+    }
+    let threshold = Threshold {
+        odds: CLIENT_ERROR_ODDS,
+        margin: REDIRECT_MARGIN,
+        floor: 0.0,
+        is_touched: true,
+        follows_clients: true,
+    };
+    let mut test = |of: Subject, series: &Series, is_expected| {
+        if let Some(found) = series.assess(threshold, findings.context) {
+            let (new, old) = (found.new, found.baseline);
+            findings.add(
+                Reason::Redirects { of, new, old },
+                found.certainty,
+                is_expected,
+            );
+        }
+    };
+    let redirected = of_statuses(|it| it / 100 == 3 && it != 304);
+    let mut pooled = Series::default();
+    for target in targets
+        .iter()
+        .filter(|it| it.impact.is_changed && !it.impact.is_added)
+    {
+        let series = target.statistics.series(&redirected);
+        let is_expected = target.is_expected(case, FindingKind::Redirects);
+        test(target.subject.clone(), &series, is_expected);
+        if !is_expected {
+            pooled.add(&series);
+        }
+    }
+    let all = Subject::AllEndpoints;
+    let is_expected = case.accepts(FindingKind::Redirects, Some(&all));
+    test(all, &pooled, is_expected);
+}
+
+/// A lost validator or limit looks healthy otherwise. Neither can be lost while its configuration is the same.
+pub(super) fn rejections_gone(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findings) {
+    let threshold = Threshold {
+        odds: GONE_ODDS,
+        margin: GONE_MARGIN,
+        floor: 0.0,
+        is_touched: true,
+        follows_clients: true,
+    };
+    for target in targets {
+        let kinds: [(bool, &[u64]); 2] = [
+            (target.impact.access_changed, &[401, 403]),
+            (target.impact.limit_changed, &[429]),
+        ];
+        for (_, statuses) in kinds.into_iter().filter(|it| it.0) {
+            let admitted = of_statuses(|it| !statuses.contains(&it));
+            let series = target.statistics.series(&admitted);
+            if let Some(found) = series.assess(threshold, findings.context) {
+                let reason = Reason::RejectionsGone {
+                    of: target.subject.clone(),
+                    new: found.new.inverted(),
+                    old: found.baseline.inverted(),
+                };
+                let is_expected = target.is_expected(case, FindingKind::RejectionsGone);
+                findings.add(reason, found.certainty, is_expected);
+            }
+        }
+    }
+}
+
+/// Whether both sides fail now, and did not before. Endpoints that failed all along are no outage.
+pub(super) fn outage(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason> {
+    let mut pooled = Series::default();
+    for target in targets {
+        if !target.is_expected(case, FindingKind::Errors) {
+            pooled.add(&target.statistics.series(&server_errors));
+        }
+    }
+    let (recent, past) = (pooled.recent(), pooled.past_total());
+    let fleet_past = past + pooled.peers_past;
+    let is_down = |now: Share, before: Share| {
+        if before.all < MIN_BASELINE {
+            return mostly_fails(now, MIN_BASELINE);
+        }
+        now.part() >= before.part() + FAILING_SHARE
+            && now.has_odds(3.0, before)
+            && now.z_score(before) >= 4.0
+    };
+    let has_control = recent.old.all >= MIN_BASELINE;
+    // A change that fails less than the old nodes may be the fix.
+    let is_shared =
+        !has_control || (is_down(recent.old, fleet_past) && !recent.old.has_odds(2.0, recent.new));
+    let old = if has_control { recent.old } else { past };
+    (is_down(recent.new, past) && is_shared).then_some(Reason::Backend {
+        new: recent.new,
+        old,
+    })
+}

@@ -1,0 +1,296 @@
+//! Sorts the statistics of a window and its past by endpoint and by backend, and reads shares from them.
+
+use std::collections::BTreeMap;
+
+use super::assessment::{Pair, Series};
+use super::{Case, Figures};
+use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
+use crate::rollout::{EndpointImpact, FindingKind, Share, Subject};
+use crate::series::{Cells, Kind, Merged, Packed};
+
+/// In a cache that is of any use, the request at this quantile is a hit.
+const HIT_QUANTILE: f64 = 0.25;
+
+/// The two sides of an interval. A backend has a series for each of its hosts.
+#[derive(Clone, Default)]
+struct Sides<'a> {
+    old: Vec<Cells<'a>>,
+    new: Vec<Cells<'a>>,
+}
+
+/// The statistics of one endpoint, one backend, or all requests.
+#[derive(Clone, Default)]
+pub(super) struct Statistics<'a> {
+    all: Vec<Sides<'a>>,
+    warm: Vec<Sides<'a>>,
+    past: Vec<Vec<Cells<'a>>>,
+    fleet_past: Vec<Cells<'a>>,
+    switched_past: Vec<Cells<'a>>,
+    day: Vec<Cells<'a>>,
+}
+
+/// An endpoint or a backend that is judged.
+pub(super) struct Target<'a> {
+    pub subject: Subject,
+    pub statistics: Statistics<'a>,
+    pub impact: EndpointImpact,
+    /// The path and method of the endpoint itself, or of those that call the backend.
+    endpoints: Vec<(&'a str, &'a str)>,
+}
+
+/// Reads one share from a series.
+pub(super) type Metric<'m> = &'m dyn Fn(&Cells<'_>) -> Share;
+
+/// Whole latency distributions.
+pub(super) struct Latencies {
+    pub new: Merged,
+    pub old: Merged,
+    pub past: Merged,
+}
+
+/// Failures out of cache misses.
+pub(super) struct MissFailures {
+    pub baseline: Share,
+    pub new: Share,
+}
+
+impl<'a> Statistics<'a> {
+    /// By path and method, or by URL pattern alone for backends, whose hosts may be what has changed.
+    pub fn collect(case: &Case<'a>, kind: Kind) -> BTreeMap<(&'a str, &'a str), Self> {
+        let empty = Self {
+            all: vec![Sides::default(); case.intervals.len()],
+            warm: vec![Sides::default(); case.intervals.len()],
+            past: vec![Vec::new(); case.history.minutes.len()],
+            ..Self::default()
+        };
+        let mut found = BTreeMap::new();
+        let mut add =
+            |window: &'a Packed, slot: &dyn for<'s> Fn(&'s mut Self) -> &'s mut Vec<Cells<'a>>| {
+                for cells in window.series().filter(|it| it.kind == kind) {
+                    let first = if kind == Kind::Backend {
+                        ""
+                    } else {
+                        cells.first
+                    };
+                    let statistics = found.entry((first, cells.second));
+                    slot(statistics.or_insert_with(|| empty.clone())).push(cells);
+                }
+            };
+        for (at, interval) in case.intervals.iter().enumerate() {
+            add(&interval.old.all, &|it| &mut it.all[at].old);
+            add(&interval.new.all, &|it| &mut it.all[at].new);
+            add(&interval.old.warm, &|it| &mut it.warm[at].old);
+            add(&interval.new.warm, &|it| &mut it.warm[at].new);
+        }
+        for (at, minute) in case.history.minutes.iter().enumerate() {
+            add(minute, &|it| &mut it.past[at]);
+        }
+        add(&case.history.fleet, &|it| &mut it.fleet_past);
+        add(&case.history.switched, &|it| &mut it.switched_past);
+        if let Some(day) = &case.history.day {
+            add(day, &|it| &mut it.day);
+        }
+        found
+    }
+
+    pub fn series(&self, metric: Metric<'_>) -> Series {
+        self.series_of(&self.all, metric)
+    }
+
+    /// Without the warm-up.
+    pub fn warm_series(&self, metric: Metric<'_>) -> Series {
+        self.series_of(&self.warm, metric)
+    }
+
+    fn series_of(&self, intervals: &[Sides<'_>], metric: Metric<'_>) -> Series {
+        let share = |cells: &[Cells<'_>]| cells.iter().map(metric).sum::<Share>();
+        let pair = |it: &Sides<'_>| Pair {
+            old: share(&it.old),
+            new: share(&it.new),
+        };
+        Series {
+            intervals: intervals.iter().map(pair).collect(),
+            past: self.past.iter().map(|it| share(it)).collect(),
+            latest_past: share(&self.switched_past),
+            peers_past: share(&self.fleet_past) - share(&self.switched_past),
+        }
+    }
+
+    pub fn of_day(&self, metric: Metric<'_>) -> Share {
+        self.day.iter().map(metric).sum()
+    }
+
+    /// Without the warm-up.
+    pub fn latencies(&self) -> Latencies {
+        Latencies {
+            new: merged(self.warm.iter().flat_map(|it| &it.new)),
+            old: merged(self.warm.iter().flat_map(|it| &it.old)),
+            past: merged(self.past.iter().flatten()),
+        }
+    }
+
+    /// The failures among the requests that missed a cache, which are told from hits by their latency.
+    pub fn failures_of_misses(&self, metric: Metric<'_>) -> MissFailures {
+        let old = self.all.iter().flat_map(|it| &it.old);
+        let baselines: Vec<_> = old.chain(self.past.iter().flatten()).collect();
+        let hit_ms = merged(baselines.iter().copied()).quantile(HIT_QUANTILE);
+        let among_misses = |cells: &[&Cells<'_>]| {
+            let share: Share = cells.iter().map(|it| metric(it)).sum();
+            let misses =
+                hit_ms.map_or(0, |it| slower_than_hits(&merged(cells.iter().copied()), it));
+            Share {
+                some: share.some,
+                all: misses.max(share.some),
+            }
+        };
+        let new: Vec<_> = self.all.iter().flat_map(|it| &it.new).collect();
+        MissFailures {
+            baseline: among_misses(&baselines),
+            new: among_misses(&new),
+        }
+    }
+
+    pub fn new_requests(&self) -> u64 {
+        let cells = self.all.iter().flat_map(|it| &it.new);
+        cells.map(|it| count(it, |_| true)).sum()
+    }
+
+    /// Of the switched nodes, the old ones, and the past.
+    pub fn figures(&self) -> [Figures; 3] {
+        let Latencies { new, old, past } = self.latencies();
+        [
+            figures(&merged(self.all.iter().flat_map(|it| &it.new)), &new),
+            figures(&merged(self.all.iter().flat_map(|it| &it.old)), &old),
+            figures(&past, &past),
+        ]
+    }
+}
+
+impl<'a> Target<'a> {
+    /// The endpoints that are not excluded, the busiest first.
+    pub fn endpoints(case: &Case<'a>) -> Vec<Self> {
+        let options = case.options;
+        let is_excused = |path: &str, method: &str| {
+            case.rollout.how.removals_confirmed
+                || options.expects(FindingKind::Removed, Some((method, path)))
+        };
+        let removed = case.impact.0.iter().filter(|it| it.1.is_removed);
+        let excused: Vec<_> = removed
+            .map(|((path, method), _)| is_excused(path, method))
+            .collect();
+        // A node that started after the switch has forgotten the names of removed endpoints.
+        let excuses_nameless = !excused.is_empty() && !excused.contains(&false);
+        let all = Statistics::collect(case, Kind::Endpoint).into_iter();
+        let targets = all.filter_map(|((path, method), statistics)| {
+            let impact = case.impact.of(path, method);
+            let is_skipped = (impact.is_removed && is_excused(path, method))
+                || (path.starts_with('(') && excuses_nameless)
+                || case.excludes(path, method);
+            (!is_skipped).then(|| Self {
+                subject: Subject::Endpoint {
+                    method: method.into(),
+                    path: path.into(),
+                },
+                statistics,
+                impact: impact.clone(),
+                endpoints: vec![(path, method)],
+            })
+        });
+        let mut targets: Vec<_> = targets.collect();
+        targets.sort_by_cached_key(|it| std::cmp::Reverse(it.statistics.new_requests()));
+        targets
+    }
+
+    /// The backends that no excluded endpoint calls.
+    pub fn backends(case: &Case<'a>) -> Vec<Self> {
+        let callers = case.impact.callers();
+        let all = Statistics::collect(case, Kind::Backend).into_iter();
+        let targets = all.filter_map(|((_, pattern), statistics)| {
+            let endpoints = callers.get(&backend_key(pattern));
+            let endpoints = endpoints.cloned().unwrap_or_default();
+            let impacts = || endpoints.iter().map(|it| case.impact.of(it.0, it.1));
+            let impact = if endpoints.is_empty() {
+                UNKNOWN_IMPACT.clone()
+            } else {
+                EndpointImpact {
+                    is_changed: impacts().any(|it| it.is_changed),
+                    is_added: impacts().all(|it| it.is_added),
+                    has_cache: impacts().any(|it| it.has_cache),
+                    ..EndpointImpact::default()
+                }
+            };
+            let is_excluded = endpoints.iter().any(|it| case.excludes(it.0, it.1));
+            (!is_excluded).then(|| Self {
+                subject: Subject::Backend(pattern.into()),
+                statistics,
+                impact,
+                endpoints,
+            })
+        });
+        targets.collect()
+    }
+
+    /// Whether such a finding was declared or accepted, for the target itself or for an endpoint that calls it.
+    pub fn is_expected(&self, case: &Case<'_>, kind: FindingKind) -> bool {
+        let is_caller = |of: &Subject| match of {
+            // The callers of a backend are unknown if the documents could not be read.
+            Subject::Endpoint { method, path } => {
+                self.endpoints.is_empty() || self.endpoints.contains(&(path, method))
+            }
+            Subject::AllEndpoints => matches!(self.subject, Subject::Backend(_)),
+            Subject::AllBackends | Subject::Backend(_) => false,
+        };
+        let accepted = case.rollout.accepted.iter();
+        let mut accepted = accepted.filter(|it| it.finding() == Some(kind));
+        let mut endpoints = self.endpoints.iter();
+        case.options.expects(kind, None)
+            || endpoints.any(|(path, method)| case.options.expects(kind, Some((method, path))))
+            || accepted.any(|it| {
+                it.subject()
+                    .is_some_and(|of| *of == self.subject || is_caller(of))
+            })
+    }
+}
+
+/// The responses whose status is wanted.
+pub(super) fn count(cells: &Cells<'_>, is_wanted: impl Fn(u64) -> bool) -> u64 {
+    let statuses = cells
+        .counters()
+        .filter(|it| it.0 < 1_000 && is_wanted(it.0));
+    statuses.map(|it| it.1).sum()
+}
+
+pub(super) fn is_rejection(status: u64) -> bool {
+    matches!(status, 401 | 403 | 429)
+}
+
+pub(in crate::rollout) fn total_requests(window: &Packed) -> u64 {
+    let totals = window.series().take_while(|it| it.kind == Kind::Total);
+    totals.map(|it| count(&it, |_| true)).sum()
+}
+
+pub(super) fn merged<'c, 'a: 'c>(series: impl IntoIterator<Item = &'c Cells<'a>>) -> Merged {
+    let mut sum = Merged::default();
+    series.into_iter().for_each(|it| sum.add(it));
+    sum
+}
+
+/// The requests that took several times as long as the fast ones.
+pub(super) fn cache_misses(latencies: &Merged) -> u64 {
+    slower_than_hits(latencies, latencies.quantile(HIT_QUANTILE).unwrap_or(0.0))
+}
+
+fn slower_than_hits(latencies: &Merged, hit_ms: f64) -> u64 {
+    latencies.measured() - latencies.cumulative(&[3.0 * hit_ms])[0]
+}
+
+fn figures(all: &Merged, warm: &Merged) -> Figures {
+    let rejections = all.statuses().filter(|it| is_rejection(it.0));
+    Figures {
+        requests: all.requests(),
+        errors: all.class(5),
+        client_errors: all.class(4),
+        rejections: rejections.map(|it| it.1).sum(),
+        p99_us: warm.quantile(0.99).map(|ms| (ms * 1_000.0) as u64),
+    }
+}

@@ -1,0 +1,355 @@
+//! What operators tell the judge: thresholds and exclusions of a fleet, and the findings that one version is meant to cause.
+
+use std::{fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+use super::policy::{MAX_S, PolicyError, wrong};
+
+/// The feature level that brought these options, external checks, and canaries chosen by name or label.
+pub const JUDGE_LEVEL: u32 = 12;
+/// Of exclusions, and of expectations.
+const MAX_PATTERNS: usize = 1_000;
+const MAX_PATH_BYTES: usize = 1_000;
+const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+const PER_MILLION: f64 = 1e6;
+const MAX_DEFAULT_WARM_UP_MS: u64 = 30_000;
+
+/// Overrides of the judge's defaults. Fractions are stored as integers, so that replicas compare equal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JudgeSettings {
+    /// The increase in the share of 5xx that is tolerated, in parts per million.
+    pub error_margin_ppm: Option<u32>,
+    /// The same for 4xx.
+    pub client_error_margin_ppm: Option<u32>,
+    /// A percentile may grow to this percentage of its baseline, plus the margin.
+    pub latency_factor_percent: Option<u32>,
+    pub latency_margin_ms: Option<u32>,
+    /// With fewer requests on the switched nodes a window is not judged.
+    pub min_requests: Option<u32>,
+    /// The time after a switch that does not count for latency.
+    pub warm_up_s: Option<u64>,
+    pub exclude: Vec<EndpointPattern>,
+}
+
+/// The judge's instructions for one rollout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JudgeOptions {
+    pub settings: JudgeSettings,
+    pub expected: Vec<Expectation>,
+}
+
+/// A path as the configuration spells it, or its beginning followed by `*`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndpointPattern {
+    /// `None` matches every method.
+    pub method: Option<String>,
+    pub path: String,
+}
+
+/// The findings that can be declared. Append at the end: the position is the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FindingKind {
+    Errors,
+    ClientErrors,
+    RejectionsGone,
+    Slow,
+    /// Requests for an endpoint that the version removes.
+    Removed,
+    Memory,
+    Restarts,
+    NoTraffic,
+    Redirects,
+}
+
+/// A finding that the publisher intends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expectation {
+    pub kind: FindingKind,
+    /// `None`: on any endpoint.
+    pub endpoint: Option<EndpointPattern>,
+}
+
+impl JudgeSettings {
+    /// These settings, with `other`'s values where they have none, and with the exclusions of both.
+    pub fn or(mut self, other: Self) -> Self {
+        extend_distinct(&mut self.exclude, other.exclude);
+        Self {
+            error_margin_ppm: self.error_margin_ppm.or(other.error_margin_ppm),
+            client_error_margin_ppm: (self.client_error_margin_ppm)
+                .or(other.client_error_margin_ppm),
+            latency_factor_percent: self.latency_factor_percent.or(other.latency_factor_percent),
+            latency_margin_ms: self.latency_margin_ms.or(other.latency_margin_ms),
+            min_requests: self.min_requests.or(other.min_requests),
+            warm_up_s: self.warm_up_s.or(other.warm_up_s),
+            exclude: self.exclude,
+        }
+    }
+
+    pub fn check(&self) -> Result<(), PolicyError> {
+        let margins = [self.error_margin_ppm, self.client_error_margin_ppm];
+        let problem = if margins.into_iter().flatten().any(|it| it > 1_000_000) {
+            "a margin must be between 0 and 100 percentage points"
+        } else if (self.latency_factor_percent).is_some_and(|it| !(100..=100_000).contains(&it)) {
+            "the latency factor must be between 1 and 1000"
+        } else if self.min_requests == Some(0) {
+            "a window needs at least one request to be judged"
+        } else if self.warm_up_s.is_some_and(|it| it > MAX_S) {
+            "the warm-up can be a day at most"
+        } else if self.exclude.len() > MAX_PATTERNS {
+            "at most 1000 endpoints can be excluded: use patterns such as /admin/*"
+        } else {
+            return Ok(());
+        };
+        Err(PolicyError(problem.into()))
+    }
+
+    /// For events and the audit trail.
+    pub(crate) fn describe(&self) -> String {
+        let settings = self.clone();
+        let expected = Vec::new();
+        JudgeOptions { settings, expected }.to_string()
+    }
+
+    pub fn error_margin(&self) -> f64 {
+        f64::from(self.error_margin_ppm.unwrap_or(0)) / PER_MILLION
+    }
+
+    /// Clients cause 4xx by themselves, so the default tolerates some.
+    pub fn client_error_margin(&self) -> f64 {
+        f64::from(self.client_error_margin_ppm.unwrap_or(20_000)) / PER_MILLION
+    }
+
+    /// The highest percentile that is not slow beside this one of a baseline.
+    pub fn latency_limit_ms(&self, baseline_ms: f64) -> f64 {
+        let factor = f64::from(self.latency_factor_percent.unwrap_or(150)) / 100.0;
+        baseline_ms * factor + f64::from(self.latency_margin_ms.unwrap_or(50))
+    }
+
+    pub fn min_requests(&self) -> u64 {
+        self.min_requests.unwrap_or(20).into()
+    }
+
+    /// By default most of even a short window counts for latency.
+    pub fn warm_up_ms(&self, verify_ms: u64) -> u64 {
+        let default = MAX_DEFAULT_WARM_UP_MS.min(verify_ms / 3);
+        self.warm_up_s.map_or(default, |it| it * 1_000)
+    }
+}
+
+impl JudgeOptions {
+    /// These options, with `other`'s settings where they have none, and with the expectations of both.
+    pub fn or(mut self, other: Self) -> Self {
+        extend_distinct(&mut self.expected, other.expected);
+        self.settings = self.settings.or(other.settings);
+        self
+    }
+
+    pub fn check(&self) -> Result<(), PolicyError> {
+        if self.expected.len() > MAX_PATTERNS {
+            let text = "at most 1000 findings can be expected: use patterns such as /admin/*";
+            return Err(PolicyError(text.into()));
+        }
+        self.settings.check()
+    }
+
+    /// `endpoint` is a method and a path; without one, only an expectation for any endpoint matches.
+    pub(super) fn expects(&self, kind: FindingKind, endpoint: Option<(&str, &str)>) -> bool {
+        let mut of_kind = self.expected.iter().filter(|it| it.kind == kind);
+        of_kind.any(|it| match (&it.endpoint, endpoint) {
+            (None, _) => true,
+            (Some(pattern), Some((method, path))) => pattern.matches(method, path),
+            (Some(_), None) => false,
+        })
+    }
+}
+
+fn extend_distinct<T: PartialEq>(items: &mut Vec<T>, more: Vec<T>) {
+    for item in more {
+        if !items.contains(&item) {
+            items.push(item);
+        }
+    }
+}
+
+impl EndpointPattern {
+    pub fn matches(&self, method: &str, path: &str) -> bool {
+        let is_same_path = match self.path.strip_suffix('*') {
+            Some(prefix) => path.starts_with(prefix),
+            None => path == self.path,
+        };
+        is_same_path && self.method.as_ref().is_none_or(|it| it == method)
+    }
+}
+
+impl FindingKind {
+    pub const ALL: [Self; 9] = [
+        Self::Errors,
+        Self::ClientErrors,
+        Self::Redirects,
+        Self::RejectionsGone,
+        Self::Slow,
+        Self::Removed,
+        Self::Memory,
+        Self::Restarts,
+        Self::NoTraffic,
+    ];
+
+    /// As in [`super::Reason::kind`].
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Errors => "errors",
+            Self::ClientErrors => "client-errors",
+            Self::Redirects => "redirects",
+            Self::RejectionsGone => "rejections-gone",
+            Self::Slow => "slow",
+            Self::Removed => "removed",
+            Self::Memory => "memory",
+            Self::Restarts => "restarts",
+            Self::NoTraffic => "no-traffic",
+        }
+    }
+
+    fn is_of_nodes(self) -> bool {
+        matches!(self, Self::Memory | Self::Restarts | Self::NoTraffic)
+    }
+}
+
+impl FromStr for EndpointPattern {
+    type Err = PolicyError;
+
+    /// `/orders`, `GET /orders` or `GET:/orders`.
+    fn from_str(text: &str) -> Result<Self, PolicyError> {
+        let invalid = || {
+            wrong(
+                text,
+                "an endpoint such as /orders, \"GET /orders\" or /admin/*",
+            )
+        };
+        let (method, path) = text.split_at(text.find('/').ok_or_else(invalid)?);
+        let method = method.trim().trim_end_matches(':').to_ascii_uppercase();
+        let path = path.trim_end();
+        let is_usable = path.len() <= MAX_PATH_BYTES && !path.contains(char::is_control);
+        if !is_usable || !(method.is_empty() || METHODS.contains(&method.as_str())) {
+            return Err(invalid());
+        }
+        Ok(Self {
+            method: Some(method).filter(|it| !it.is_empty()),
+            path: path.into(),
+        })
+    }
+}
+
+impl FromStr for Expectation {
+    type Err = PolicyError;
+
+    /// `FINDING[:ENDPOINT]`.
+    fn from_str(text: &str) -> Result<Self, PolicyError> {
+        let (name, endpoint) = match text.split_once(':') {
+            Some((name, endpoint)) => (name, Some(endpoint.parse()?)),
+            None => (text, None),
+        };
+        let spelling = name.trim().to_ascii_lowercase().replace('_', "-");
+        let kind = FindingKind::ALL
+            .into_iter()
+            .find(|it| it.name() == spelling);
+        let names = FindingKind::ALL.map(FindingKind::name).join(", ");
+        let kind = kind.ok_or_else(|| wrong(name, &format!("a finding ({names})")))?;
+        match (kind, &endpoint) {
+            (FindingKind::Removed, None) => Err(PolicyError(
+                "`removed` must name its endpoint, as in removed:/orders".into(),
+            )),
+            (kind, Some(_)) if kind.is_of_nodes() => Err(PolicyError(format!(
+                "`{spelling}` is about nodes, so it takes no endpoint"
+            ))),
+            _ => Ok(Self { kind, endpoint }),
+        }
+    }
+}
+
+impl fmt::Display for EndpointPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.method {
+            Some(method) => write!(f, "{method} {}", self.path),
+            None => f.write_str(&self.path),
+        }
+    }
+}
+
+impl fmt::Display for Expectation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.endpoint {
+            Some(endpoint) => write!(f, "{}:{endpoint}", self.kind.name()),
+            None => f.write_str(self.kind.name()),
+        }
+    }
+}
+
+impl fmt::Display for JudgeOptions {
+    /// For events and the audit trail.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = &self.settings;
+        let points = |ppm: u32| f64::from(ppm) / 1e4;
+        let values = [
+            (settings.error_margin_ppm).map(|it| format!("error margin {}", points(it))),
+            (settings.client_error_margin_ppm).map(|it| format!("4xx margin {}", points(it))),
+            (settings.latency_factor_percent)
+                .map(|it| format!("latency factor {}", f64::from(it) / 100.0)),
+            (settings.latency_margin_ms).map(|it| format!("latency margin {it} ms")),
+            (settings.min_requests).map(|it| format!("at least {it} requests")),
+            (settings.warm_up_s).map(|it| format!("warm-up {it} s")),
+        ];
+        let mut parts: Vec<_> = values.into_iter().flatten().collect();
+        parts.extend(settings.exclude.iter().map(|it| format!("excludes {it}")));
+        parts.extend(self.expected.iter().map(|it| format!("expects {it}")));
+        if parts.is_empty() {
+            return f.write_str("the defaults");
+        }
+        f.write_str(&parts.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expectation_is_read_in_its_usual_spellings() {
+        for (typed, canonical) in [
+            ("slow", "slow"),
+            (
+                " Rejections_Gone : get /a/{id} ",
+                "rejections-gone:GET /a/{id}",
+            ),
+            ("removed:POST:/v1/jobs:run", "removed:POST /v1/jobs:run"),
+            ("errors:/admin/*", "errors:/admin/*"),
+        ] {
+            let read = typed.parse::<Expectation>().map(|it| it.to_string());
+            assert_eq!(read, Ok(canonical.into()));
+        }
+    }
+
+    #[test]
+    fn a_wrong_expectation_names_its_cause() {
+        for (typed, cause) in [
+            ("latency", "is not a finding (errors, "),
+            ("removed", "must name its endpoint"),
+            ("errors:orders", "is not an endpoint"),
+            ("errors:GOT /orders", "is not an endpoint"),
+            ("memory:/orders", "takes no endpoint"),
+        ] {
+            let error = typed.parse::<Expectation>().expect_err(typed).to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_matches_whole_paths_unless_it_ends_in_a_star() {
+        let matches = |pattern: &str, method, path| {
+            let pattern: EndpointPattern = pattern.parse().expect("a pattern");
+            pattern.matches(method, path)
+        };
+        assert!(matches("/order", "PUT", "/order") && !matches("/order", "GET", "/orders"));
+        assert!(matches("GET /a/*", "GET", "/a/b") && !matches("GET /a/*", "PUT", "/a/b"));
+    }
+}

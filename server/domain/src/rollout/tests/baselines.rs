@@ -1,0 +1,263 @@
+//! The two baselines, and what the difference between two configurations rules out.
+
+use super::*;
+
+/// A fleet that has served `traffic` for three minutes, and goes on with it through a rollout of v2.
+fn rolled_out(nodes: usize, impact: Impact, traffic: impl Fn(usize, u64) -> Traffic) -> World {
+    let mut world = World::new(nodes, Some(canary_of_one()));
+    world.impact = impact;
+    world.run_each(180, &traffic);
+    world.publish(2, How::default()).expect("published");
+    world.run_each(300, &traffic);
+    world
+}
+
+fn ends(world: &World, phase: Phase, reason: &str) {
+    assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    assert!(world.reason().starts_with(reason), "{}", world.reason());
+}
+
+fn orders(impact: EndpointImpact) -> Impact {
+    Impact([(("/orders".into(), "GET".into()), impact)].into())
+}
+
+fn with_status(status: u16, count: u64) -> Traffic {
+    Traffic::of(&[("/orders", 200, 200 - count), ("/orders", status, count)])
+}
+
+fn taking(ms: f64) -> Traffic {
+    let mut traffic = with_status(404, 0);
+    traffic.answers[0].3 = ms;
+    traffic
+}
+
+#[test]
+fn a_node_s_own_past_explains_its_zone_and_its_clients() {
+    let oddities = [taking(130.0), with_status(500, 10), with_status(401, 40)];
+    for odd in oddities {
+        for odd_node in [0, 1] {
+            let usual = with_status(401, 0);
+            let traffic = |at, _| if at == odd_node { &odd } else { &usual }.clone();
+            ends(
+                &rolled_out(3, Impact::default(), traffic),
+                Phase::Complete,
+                "",
+            );
+        }
+    }
+}
+
+#[test]
+fn a_slow_zone_does_not_hide_a_version_that_is_slower_still() {
+    let traffic = |at, version| match (at, version) {
+        (0, 2) => taking(800.0),
+        (0, _) => taking(130.0),
+        _ => taking(10.0),
+    };
+    let world = rolled_out(3, Impact::default(), traffic);
+    ends(&world, Phase::RolledBack, "endpoint GET /orders: p99 is ");
+}
+
+#[test]
+fn a_failed_attempt_does_not_excuse_the_next() {
+    let traffic = |_, version| with_status(500, if version == 1 { 0 } else { 10 });
+    let mut world = World::new(1, Some(canary_of_one()));
+    world.run_each(120, traffic);
+    world.publish(2, How::default()).expect("published");
+    world.steer(Action::Pause).expect("paused");
+    world.steer(Action::Resume).expect("resumed");
+    world.run(10, |_| with_status(500, 200));
+    world.run_each(10, traffic);
+    world.publish(3, How::default()).expect("published");
+    world.run_each(300, traffic);
+    ends(
+        &world,
+        Phase::RolledBack,
+        "endpoint GET /orders: 5.0 % fail",
+    );
+}
+
+#[test]
+fn a_new_endpoint_that_failed_in_one_attempt_fails_in_the_next() {
+    let traffic = |_, version| {
+        let added = if version == 1 { 0 } else { 20 };
+        Traffic::of(&[("/orders", 200, 200), ("/added", 500, added)])
+    };
+    let mut world = rolled_out(2, Impact::default(), traffic);
+    world.steer(Action::Retry).expect("retried");
+    world.run_each(300, traffic);
+    assert_eq!(world.rollout().id, 2);
+    ends(&world, Phase::RolledBack, "endpoint GET /added: 100 % fail");
+}
+
+#[test]
+fn new_redirects_are_a_finding_and_revalidations_are_not() {
+    let with = |status| {
+        rolled_out(2, Impact::default(), move |_, version| {
+            with_status(status, (version - 1) * 200)
+        })
+    };
+    ends(
+        &with(301),
+        Phase::RolledBack,
+        "endpoint GET /orders: 100 % are redirected",
+    );
+    ends(&with(304), Phase::Complete, "");
+}
+
+#[test]
+fn an_outage_that_is_over_excuses_nothing() {
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.run(180, |_| with_status(500, 100));
+    world.publish(2, How::default()).expect("published");
+    world.run(60, |version| with_status(500, (version - 1) * 20));
+    ends(&world, Phase::RolledBack, "endpoint GET /orders: 10 % fail");
+}
+
+#[test]
+fn a_burst_on_the_canary_is_no_finding() {
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.run(180, |_| with_status(500, 0));
+    world.publish(2, How::default()).expect("published");
+    world.run(20, |_| with_status(500, 0));
+    world.run(20, |version| with_status(500, (version - 1) * 60));
+    world.run(60, |_| with_status(500, 0));
+    ends(&world, Phase::Complete, "");
+}
+
+#[test]
+fn a_rare_endpoint_that_worked_before_must_not_fail_now() {
+    let traffic = |_, version| {
+        let status = if version == 2 { 500 } else { 200 };
+        Traffic::of(&[("/orders", 200, 5_000), ("/report", status, 1)])
+    };
+    let world = rolled_out(2, Impact::default(), traffic);
+    ends(
+        &world,
+        Phase::RolledBack,
+        "endpoint GET /report: 100 % fail",
+    );
+}
+
+#[test]
+fn an_endpoint_that_always_fails_is_reported_and_does_not_block() {
+    let traffic = |_, _| Traffic::of(&[("/orders", 200, 100), ("/broken", 500, 50)]);
+    let world = rolled_out(3, Impact::default(), traffic);
+    ends(&world, Phase::Complete, "");
+    assert_eq!(world.events(EventKind::RolloutPaused), 0);
+    let rollout = world.rollout();
+    let (_, details) = world.state.comparison_details(&rollout).expect("details");
+    assert!(
+        details.notes[0]
+            .to_string()
+            .starts_with("endpoint GET /broken fails with")
+    );
+}
+
+#[test]
+fn a_refilled_quota_and_a_cold_cache_count_only_where_their_settings_changed() {
+    let refilled = |_, version| with_status(429, if version == 2 { 0 } else { 80 });
+    let cold = |_, version| taking(if version == 2 { 300.0 } else { 1.0 });
+    let changed = EndpointImpact {
+        is_changed: true,
+        access_changed: true,
+        has_cache: true,
+        ..EndpointImpact::default()
+    };
+    ends(
+        &rolled_out(3, orders(changed.clone()), refilled),
+        Phase::Complete,
+        "",
+    );
+    ends(
+        &rolled_out(3, orders(changed.clone()), cold),
+        Phase::Complete,
+        "",
+    );
+    let other_limit = EndpointImpact {
+        limit_changed: true,
+        ..changed
+    };
+    let world = rolled_out(3, orders(other_limit), refilled);
+    ends(
+        &world,
+        Phase::RolledBack,
+        "endpoint GET /orders: 0 % get 401",
+    );
+}
+
+#[test]
+fn an_unchanged_endpoint_cannot_have_lost_its_validator() {
+    let traffic = |_, version| with_status(401, if version == 2 { 0 } else { 80 });
+    ends(
+        &rolled_out(3, orders(EndpointImpact::default()), traffic),
+        Phase::Complete,
+        "",
+    );
+}
+
+#[test]
+fn without_a_baseline_a_version_is_not_judged_unless_it_mostly_fails() {
+    let alone = |when_quiet, errors| {
+        let policy = Policy {
+            when_quiet: Some(when_quiet),
+            ..canary_of_one()
+        };
+        let mut world = World::new(1, Some(policy));
+        world.publish(2, How::default()).expect("published");
+        world.run(120, |_| with_status(500, errors));
+        world
+    };
+    assert!(alone(WhenQuiet::Wait, 20).rollout().waits_for_traffic());
+    let world = alone(WhenQuiet::Proceed, 20);
+    assert!(world.rollout().phase == Phase::Complete && world.rollout().is_unjudged());
+    ends(
+        &alone(WhenQuiet::Proceed, 200),
+        Phase::RolledBack,
+        "all endpoints: 100 % fail",
+    );
+}
+
+#[test]
+fn a_window_lasts_until_latency_has_been_judged() {
+    for (verify_s, warm_up_s) in [(30, None), (5, None), (10, Some(60))] {
+        let policy = Policy {
+            verify_s: Some(verify_s),
+            ..canary_of_one()
+        };
+        let mut world = World::new(2, Some(policy));
+        let mut options = JudgeOptions::default();
+        options.settings.warm_up_s = warm_up_s;
+        world
+            .publish_with(2, How::default(), options)
+            .expect("published");
+        world.run(120, |version| {
+            taking(if version == 2 { 800.0 } else { 5.0 })
+        });
+        ends(&world, Phase::RolledBack, "endpoint GET /orders: p99 is ");
+    }
+}
+
+#[test]
+fn after_completion_crashes_go_back_and_clean_restarts_do_not() {
+    for is_clean in [true, false] {
+        let mut world = rolled_out(3, Impact::default(), |_, _| Traffic::good());
+        // A pod that joined after completion is watched too.
+        world.join(FIRST_POD);
+        world.run_well(20);
+        for number in [0, 1, FIRST_POD] {
+            if is_clean {
+                world.stop(number);
+                world.join(number);
+            }
+            world.runs.insert(id(number), 1);
+            world.run_well(20);
+        }
+        assert_eq!(
+            world.rollout().phase == Phase::Complete,
+            is_clean,
+            "{}",
+            world.reason()
+        );
+    }
+}

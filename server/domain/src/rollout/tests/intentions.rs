@@ -1,0 +1,267 @@
+//! Declared and accepted findings, barred content, chosen canaries and external checks.
+
+use super::*;
+use crate::Retry;
+
+fn expecting(expectation: &str) -> JudgeOptions {
+    JudgeOptions {
+        expected: vec![expectation.parse().expect("an expectation")],
+        ..JudgeOptions::default()
+    }
+}
+
+/// Later versions put a token check before both endpoints.
+fn with_new_validator(version: u64) -> Traffic {
+    let status = if version == 1 { 200 } else { 401 };
+    Traffic::of(&[("/orders", status, 100), ("/users", status, 50)])
+}
+
+fn failed_on_new_validator() -> World {
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.publish(2, How::default()).expect("published");
+    world.run(20, with_new_validator);
+    assert!(
+        world
+            .reason()
+            .starts_with("endpoint GET /orders: 100 % get 4xx")
+    );
+    world
+}
+
+fn retry(world: &mut World, how: How, accept: bool) -> Result<Applied, Rejected> {
+    world.apply(Command::RetryRollout(Box::new(Retry {
+        fleet: fleet(),
+        id: world.rollout().id,
+        how,
+        accept,
+        by: "maria".into(),
+    })))
+}
+
+#[test]
+fn an_expectation_excuses_its_finding_on_its_endpoint_and_nothing_else() {
+    for (expectation, reason) in [
+        ("client-errors", ""),
+        ("client-errors:/*", ""),
+        ("client-errors:/orders", "endpoint GET /users"),
+        ("errors", "endpoint GET /orders"),
+    ] {
+        let mut world = failed_on_new_validator();
+        let published = world.publish_with(2, How::default(), expecting(expectation));
+        published.expect("new options lift the bar");
+        world.run(60, with_new_validator);
+        world.fail_over();
+        assert_eq!(
+            world.reason().split(':').next(),
+            Some(reason),
+            "{expectation}"
+        );
+        let repeated = world.publish_with(2, How::default(), expecting(expectation));
+        assert_eq!(repeated.is_ok(), reason.is_empty(), "{expectation}");
+    }
+}
+
+#[test]
+fn naming_one_removed_endpoint_does_not_excuse_another() {
+    let mut world = World::new(3, Some(canary_of_one()));
+    for path in ["/orders", "/users"] {
+        let removed = EndpointImpact {
+            is_changed: true,
+            is_removed: true,
+            ..EndpointImpact::default()
+        };
+        world.impact.0.insert((path.into(), "GET".into()), removed);
+    }
+    world
+        .publish_with(2, How::default(), expecting("removed:/orders"))
+        .expect("published");
+    world.run(20, with_new_validator);
+    assert!(
+        world.reason().starts_with("endpoint GET /users"),
+        "{}",
+        world.reason()
+    );
+}
+
+#[test]
+fn retries_accept_one_finding_each_and_keep_the_earlier_ones() {
+    let mut world = failed_on_new_validator();
+    for phase in [Phase::RolledBack, Phase::Complete] {
+        retry(&mut world, How::default(), true).expect("retried");
+        world.run(60, with_new_validator);
+        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    }
+}
+
+#[test]
+fn barred_content_may_be_published_in_a_hurry_or_to_halt() {
+    let urgent = How {
+        urgent: Some("on purpose".into()),
+        ..How::default()
+    };
+    let mut halting = How::default();
+    halting.policy.on_failure = Some(OnFailure::Halt);
+    for how in [urgent, halting.clone()] {
+        let mut world = failed_on_new_validator();
+        assert!(world.publish(2, How::default()).is_err());
+        world.publish(2, how).expect("published");
+    }
+    let mut world = failed_on_new_validator();
+    retry(&mut world, halting.clone(), false).expect("retried");
+    world.run(20, with_new_validator);
+    assert_eq!(world.rollout().phase, Phase::Halted);
+    assert!(
+        world.publish(2, halting).is_err(),
+        "a pipeline that always halts"
+    );
+}
+
+#[test]
+fn a_lost_canary_and_a_pipeline_s_abort_bar_nothing() {
+    for is_lost in [true, false] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.publish(2, How::default()).expect("published");
+        world.run_well(10);
+        if is_lost {
+            world.set_state(0, NodeState::Unreachable);
+        } else {
+            world.steer(Action::Abort).expect("aborted");
+        }
+        world.settle();
+        assert_eq!(world.rollout().phase, Phase::RolledBack);
+        assert!(
+            retry(&mut world, How::default(), true).is_err(),
+            "nothing to accept"
+        );
+        world.publish(2, How::default()).expect("not barred");
+    }
+}
+
+#[test]
+fn a_fleet_s_thresholds_and_exclusions_hold_for_its_rollouts() {
+    let traffic = |version: u64| {
+        let errors = (version - 1) * 20;
+        Traffic::of(&[
+            ("/orders", 200, 1_000 - errors),
+            ("/orders", 500, errors),
+            ("/users", 200, 50),
+        ])
+    };
+    let tolerant = JudgeSettings {
+        error_margin_ppm: Some(30_000),
+        ..JudgeSettings::default()
+    };
+    let excluding = JudgeSettings {
+        exclude: vec!["/orders".parse().expect("a pattern")],
+        ..JudgeSettings::default()
+    };
+    for (settings, version) in [(JudgeSettings::default(), 1), (tolerant, 2), (excluding, 2)] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        let (fleet, by) = (fleet(), "maria".into());
+        world.done(Command::SetJudgeSettings {
+            fleet,
+            settings,
+            by,
+        });
+        world.publish(2, How::default()).expect("published");
+        world.run(60, traffic);
+        assert_eq!(world.serving(), [version; 3], "{}", world.reason());
+    }
+}
+
+#[test]
+fn canaries_are_chosen_by_name_or_label_and_a_missing_one_is_refused() {
+    for (canary, serving) in [
+        ("name:gw-0003, gw-0001", Some([1, 2, 1, 2, 1])),
+        ("label:zone=z1", Some([1, 1, 2, 2, 1])),
+        ("name:gw-0001,gw-9", None),
+        ("label:zone=mars", None),
+    ] {
+        let mut world = World::new(5, Some(canary_of_one()));
+        let mut how = How::default();
+        how.policy.canary = Some(canary.parse().expect("a canary"));
+        let published = world.publish(2, how);
+        world.settle();
+        assert_eq!(
+            published.ok().map(|_| world.serving()),
+            serving.map(Vec::from),
+            "{canary}"
+        );
+    }
+}
+
+impl World {
+    fn with_check() -> Self {
+        let mut world = Self::new(3, Some(canary_of_one()));
+        world.done(Command::SetExternalCheck {
+            fleet: fleet(),
+            name: "smoke".into(),
+            check: Some(Box::new(ExternalCheck {
+                url: "http://smoke".into(),
+                kind: CheckKind::Webhook,
+                authorization: None,
+                ca_pem: None,
+            })),
+            by: "admin".into(),
+        });
+        world.publish(2, How::default()).expect("published");
+        world
+    }
+
+    /// The check is asked every ten seconds.
+    fn run_checked(&mut self, seconds: u64, outcome: CheckOutcome) {
+        for _ in 0..seconds / 10 {
+            self.run_well(10);
+            let result =
+                CheckResult::after(self.checks.get("smoke"), outcome, "text".into(), self.now);
+            self.checks.insert("smoke".into(), result);
+            self.settle();
+        }
+    }
+}
+
+#[test]
+fn a_window_needs_its_checks_to_pass_at_its_end_and_two_failures_end_it() {
+    let mut world = World::with_check();
+    world.run_checked(20, CheckOutcome::Passed);
+    world.run_checked(10, CheckOutcome::Failed);
+    world.run_checked(10, CheckOutcome::Passed);
+    world.run_well(60);
+    assert_eq!(world.rollout().phase, Phase::Verifying);
+    world.run_checked(20, CheckOutcome::Failed);
+    assert_eq!(world.reason(), "check smoke failed: text");
+    assert!(world.rollout().barred && world.serving() == [1; 3]);
+}
+
+#[test]
+fn an_unreachable_check_pauses_until_it_responds_or_is_waived() {
+    for is_waived in [true, false] {
+        let mut world = World::with_check();
+        world.run_checked(300, CheckOutcome::Unreachable);
+        assert!(world.rollout().is_paused() && world.serving() == [2, 1, 1]);
+        if is_waived {
+            world.steer(Action::Resume).expect("resumed");
+            world.run_checked(10, CheckOutcome::Unreachable);
+        } else {
+            world.run_checked(80, CheckOutcome::Passed);
+        }
+        assert_eq!(world.serving(), [2; 3], "{}", world.reason());
+    }
+}
+
+#[test]
+fn a_node_that_is_down_holds_no_rollout_for_a_second_deadline() {
+    let policy = Policy {
+        max_unavailable: Some(Amount::Nodes(1)),
+        ..canary_of_one()
+    };
+    let mut world = World::new(3, Some(policy));
+    world.publish(2, How::default()).expect("published");
+    world.run_well(10);
+    world.set_state(2, NodeState::Unreachable);
+    world.run_well(60);
+    assert_eq!(world.serving(), [2, 1]);
+    world.set_state(2, NodeState::Down);
+    world.settle();
+    assert_eq!(world.serving(), [2, 2]);
+}

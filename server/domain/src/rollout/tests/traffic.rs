@@ -1,0 +1,63 @@
+//! Made-up statistics of one node.
+
+use super::SAMPLE_MS;
+use crate::{BackendSample, EndpointSample, Millis, Sample, Sketch};
+
+/// What a node counts in ten seconds: by endpoint, so many answers with a status and a latency.
+#[derive(Clone, Debug)]
+pub struct Traffic {
+    pub answers: Vec<(&'static str, u16, u64, f64)>,
+    pub backend_errors: u64,
+    pub memory_mib: u64,
+    pub restarts: u32,
+}
+
+impl Traffic {
+    pub fn good() -> Self {
+        Self::of(&[
+            ("/orders", 200, 190),
+            ("/orders", 401, 10),
+            ("/users", 200, 100),
+        ])
+    }
+
+    pub fn of(answers: &[(&'static str, u16, u64)]) -> Self {
+        Self {
+            answers: answers.iter().map(|it| (it.0, it.1, it.2, 10.0)).collect(),
+            backend_errors: 0,
+            memory_mib: 60,
+            restarts: 0,
+        }
+    }
+
+    pub fn sample(&self, start_ms: Millis) -> Sample {
+        let endpoints = self.answers.iter().map(|(path, status, count, ms)| {
+            let mut latency = Sketch::default();
+            (0..*count).for_each(|_| latency.add(*ms));
+            EndpointSample {
+                endpoint: (*path).into(),
+                method: "GET".into(),
+                status: vec![(*status, *count)],
+                latency,
+            }
+        });
+        Sample {
+            seq: start_ms / SAMPLE_MS,
+            start_ms,
+            end_ms: start_ms + SAMPLE_MS,
+            endpoints: endpoints.collect(),
+            backends: vec![BackendSample {
+                host: "http://stock".into(),
+                url_pattern: "/stock".into(),
+                calls: self.answers.iter().map(|it| it.2).sum(),
+                errors: self.backend_errors,
+                timeouts: 0,
+                latency: Sketch::default(),
+            }],
+            connections: 1,
+            memory_bytes: self.memory_mib << 20,
+            cpu_ms: 1,
+            restarts: self.restarts,
+        }
+    }
+}

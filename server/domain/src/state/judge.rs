@@ -1,0 +1,151 @@
+//! The judge's settings and external checks of each fleet, and its options and latest details for each rollout.
+
+use std::sync::{Arc, LazyLock};
+
+use super::{ClusterState, Transaction};
+use crate::rollout::RolloutJudge;
+use crate::{
+    Applied, Command, ComparisonDetails, EventKind, ExternalCheck, FleetJudge, FleetName,
+    JUDGE_LEVEL, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS, RecordKey, Rejected, Rollout,
+};
+
+static DEFAULT_FLEET_JUDGE: LazyLock<FleetJudge> = LazyLock::new(FleetJudge::default);
+static DEFAULT_ROLLOUT_JUDGE: LazyLock<RolloutJudge> = LazyLock::new(RolloutJudge::default);
+
+impl ClusterState {
+    pub fn fleet_judge(&self, fleet: &FleetName) -> &FleetJudge {
+        self.fleet_judges.get(fleet).unwrap_or(&DEFAULT_FLEET_JUDGE)
+    }
+
+    pub fn judge_options(&self, rollout: &Rollout) -> &JudgeOptions {
+        &self.rollout_judge(rollout).options
+    }
+
+    /// Of the rollout's latest comparison, with the position of its batch.
+    pub fn comparison_details(&self, rollout: &Rollout) -> Option<&(usize, ComparisonDetails)> {
+        self.rollout_judge(rollout).details.as_ref()
+    }
+
+    pub(super) fn rollout_judge(&self, rollout: &Rollout) -> &RolloutJudge {
+        let stored = self
+            .rollout_judges
+            .get(&(rollout.fleet.clone(), rollout.id));
+        stored.map_or(&DEFAULT_ROLLOUT_JUDGE, Arc::as_ref)
+    }
+
+    /// With the fleet's settings where `asked` has none.
+    pub(super) fn complete_options(&self, fleet: &FleetName, asked: &JudgeOptions) -> JudgeOptions {
+        JudgeOptions {
+            settings: (asked.settings.clone()).or(self.fleet_judge(fleet).settings.clone()),
+            expected: asked.expected.clone(),
+        }
+    }
+
+    pub(super) fn has_judge_options(&self) -> bool {
+        self.meta.feature_level >= JUDGE_LEVEL
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn apply_with_judge_options(
+        &mut self,
+        options: &JudgeOptions,
+        command: &Command,
+    ) -> Result<Applied, Rejected> {
+        self.judge_options = options.clone();
+        self.run(command)
+    }
+
+    /// A rollout that is under way keeps the settings that it began with.
+    pub(super) fn apply_set_judge_settings(
+        &mut self,
+        fleet: &FleetName,
+        settings: &JudgeSettings,
+        by: &str,
+    ) -> Result<Applied, Rejected> {
+        let text = format!(
+            "{by} set the judge of fleet {fleet}: {}",
+            settings.describe()
+        );
+        self.change_fleet_judge(fleet, text, |it| it.settings = settings.clone())
+    }
+
+    /// Holds for a rollout that is under way too, so that a wrong check can be corrected while it pauses one.
+    pub(super) fn apply_set_external_check(
+        &mut self,
+        fleet: &FleetName,
+        name: &str,
+        check: Option<&ExternalCheck>,
+        by: &str,
+    ) -> Result<Applied, Rejected> {
+        let checks = &self.state.fleet_judge(fleet).checks;
+        if check.is_some() && checks.len() >= MAX_EXTERNAL_CHECKS && !checks.contains_key(name) {
+            return Err(Rejected::RolloutState(format!(
+                "fleet {fleet} has {MAX_EXTERNAL_CHECKS} external checks, which is the limit: remove one"
+            )));
+        }
+        let verb = if check.is_some() { "set" } else { "removed" };
+        let text = format!("{by} {verb} the external check {name} of fleet {fleet}");
+        self.change_fleet_judge(fleet, text, |it| match check {
+            Some(check) => drop(it.checks.insert(name.into(), check.clone())),
+            None => drop(it.checks.remove(name)),
+        })
+    }
+
+    fn change_fleet_judge(
+        &mut self,
+        fleet: &FleetName,
+        event: String,
+        change: impl FnOnce(&mut FleetJudge),
+    ) -> Result<Applied, Rejected> {
+        self.state.expect_fleet(fleet)?;
+        let mut judge = self.state.fleet_judge(fleet).clone();
+        change(&mut judge);
+        if judge == *self.state.fleet_judge(fleet) {
+            return Ok(Applied::Unchanged);
+        }
+        if judge == FleetJudge::default() {
+            self.state.fleet_judges.remove(fleet);
+        } else {
+            self.state.fleet_judges.insert(fleet.clone(), judge);
+        }
+        self.changed(RecordKey::FleetJudge(fleet.clone()));
+        self.event(EventKind::PolicyChanged, event).fleet(fleet);
+        Ok(Applied::Done)
+    }
+
+    /// For a rollout that begins with this entry.
+    pub(super) fn store_judge_options(&mut self, rollout: &Rollout) {
+        let asked = std::mem::take(&mut self.judge_options);
+        let judge = RolloutJudge {
+            options: self.state.complete_options(&rollout.fleet, &asked),
+            asked,
+            details: None,
+        };
+        if judge != RolloutJudge::default() {
+            self.store_rollout_judge(rollout, judge);
+        }
+    }
+
+    /// Adds the options that the publisher of an earlier attempt gave.
+    pub(super) fn inherit_judge_options(&mut self, earlier: &Rollout) {
+        let inherited = self.state.rollout_judge(earlier).asked.clone();
+        self.judge_options = std::mem::take(&mut self.judge_options).or(inherited);
+    }
+
+    pub(super) fn store_details(&mut self, rollout: &Rollout, details: &ComparisonDetails) {
+        let judge = RolloutJudge {
+            details: Some((rollout.at, details.clone())),
+            ..self.state.rollout_judge(rollout).clone()
+        };
+        self.store_rollout_judge(rollout, judge);
+    }
+
+    fn store_rollout_judge(&mut self, rollout: &Rollout, judge: RolloutJudge) {
+        let (fleet, id) = (rollout.fleet.clone(), rollout.id);
+        self.changed(RecordKey::RolloutJudge(fleet.clone(), id));
+        self.state
+            .rollout_judges
+            .insert((fleet, id), Arc::new(judge));
+    }
+}

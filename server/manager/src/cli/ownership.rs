@@ -1,0 +1,51 @@
+//! Keeps a data directory usable for its service when root restores or recovers it.
+
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::Path;
+
+use anyhow::Context;
+
+/// Runs `replace`, and gives everything in `dir` to the user who owned it before.
+pub async fn keeping_owner<T>(dir: &Path, replace: impl Future<Output = T>) -> anyhow::Result<T> {
+    let owner = std::fs::metadata(dir).ok().map(|it| (it.uid(), it.gid()));
+    let result = replace.await;
+    let is_root = rustix::process::geteuid().is_root();
+    if let Some((user, group)) = owner.filter(|it| is_root && it.0 != 0) {
+        let given = dir.canonicalize().and_then(|it| give(&it, user, group));
+        given.with_context(|| format!("giving {} back to user {user}", dir.display()))?;
+    }
+    Ok(result)
+}
+
+/// Follows no link: the directory's owner could have put one there.
+fn give(path: &Path, user: u32, group: u32) -> std::io::Result<()> {
+    let metadata = std::fs::symlink_metadata(path)?;
+    if metadata.is_dir() {
+        for entry in std::fs::read_dir(path)? {
+            give(&entry?.path(), user, group)?;
+        }
+    } else if metadata.nlink() > 1 {
+        return Ok(());
+    }
+    lchown(path, Some(user), Some(group))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn files_that_root_writes_go_to_the_directory_s_owner() {
+        let dir = tempfile::tempdir().expect("a directory");
+        // Only root can give files away. For another user they are already the owner's.
+        let _ = lchown(dir.path(), Some(12_345), None);
+        let (inner, file) = (dir.path().join("log"), dir.path().join("log/lock"));
+        let write = async { std::fs::create_dir(&inner).and_then(|()| std::fs::write(&file, "")) };
+        keeping_owner(dir.path(), write)
+            .await
+            .expect("given")
+            .expect("written");
+        let owner = |path: &Path| std::fs::metadata(path).expect("there").uid();
+        assert_eq!([owner(&inner), owner(&file)], [owner(dir.path()); 2]);
+    }
+}

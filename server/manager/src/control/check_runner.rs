@@ -1,0 +1,79 @@
+//! Asks a fleet's external checks during the windows of one rollout, without ever making the control loop wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use krakend_domain::{
+    CheckOutcome, CheckResult, ClusterState, ExternalCheck, Millis, Phase, Rollout,
+};
+use tokio::task::JoinSet;
+
+use crate::external_check::{self, CheckContext};
+
+/// Short windows are asked more often, so that a result can repeat within them.
+const MAX_INTERVAL_MS: u64 = 10_000;
+const MIN_INTERVAL_MS: u64 = 1_000;
+
+/// One finished request.
+struct Finished {
+    name: String,
+    asked_ms: Millis,
+    outcome: CheckOutcome,
+    text: String,
+}
+
+/// The results for the batch at work.
+#[derive(Default)]
+pub struct CheckRunner {
+    /// The checks that the results are of.
+    checks: BTreeMap<String, ExternalCheck>,
+    results: BTreeMap<String, CheckResult>,
+    in_flight: BTreeSet<String>,
+    requests: JoinSet<Finished>,
+}
+
+impl CheckRunner {
+    pub fn results(&self) -> &BTreeMap<String, CheckResult> {
+        &self.results
+    }
+
+    /// Collects results, and sends the requests that are due.
+    pub fn poll(&mut self, state: &ClusterState, rollout: &Rollout, now: Millis) {
+        let checks = &state.fleet_judge(&rollout.fleet).checks;
+        let is_in_window = matches!(rollout.phase, Phase::Verifying | Phase::AwaitingApproval);
+        if !is_in_window || *checks != self.checks {
+            *self = Self::default();
+        }
+        if !is_in_window || now < rollout.warm_from_ms(state) {
+            return;
+        }
+        self.checks.clone_from(checks);
+        while let Some(Ok(it)) = self.requests.try_join_next() {
+            self.in_flight.remove(&it.name);
+            let result =
+                CheckResult::after(self.results.get(&it.name), it.outcome, it.text, it.asked_ms);
+            self.results.insert(it.name, result);
+        }
+        let verify_ms = rollout.rules.verify_ms;
+        let interval_ms = (verify_ms / 4).clamp(MIN_INTERVAL_MS, MAX_INTERVAL_MS);
+        let window_end_ms = rollout.since_ms + verify_ms;
+        for (name, check) in checks {
+            let is_due = self.results.get(name).is_none_or(|last| {
+                now >= last.asked_ms + interval_ms
+                    || (last.asked_ms < window_end_ms && now >= window_end_ms)
+            });
+            if is_due && self.in_flight.insert(name.clone()) {
+                let context = CheckContext::of(name, rollout, now);
+                let (name, check) = (name.clone(), check.clone());
+                self.requests.spawn(async move {
+                    let (outcome, text) = external_check::ask(&check, &context).await;
+                    Finished {
+                        name,
+                        asked_ms: now,
+                        outcome,
+                        text,
+                    }
+                });
+            }
+        }
+    }
+}

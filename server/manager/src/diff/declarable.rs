@@ -1,0 +1,168 @@
+//! The changes that look like faults in traffic, so that their publisher can declare them: protections, limits and removed endpoints.
+
+use std::time::Duration;
+
+use krakend_api::DeclarableChange;
+use krakend_domain::FindingKind::{self, ClientErrors, Errors, RejectionsGone, Removed};
+use krakend_domain::{EndpointPattern, Expectation};
+use serde_json::Value;
+
+use super::impact::{Normalized, backends};
+use super::values::equal;
+
+/// A namespace, the finding when it begins to reject requests, and the one when it stops.
+const PROTECTIONS: [(&str, FindingKind, Option<FindingKind>); 7] = [
+    ("auth/validator", ClientErrors, Some(RejectionsGone)),
+    ("auth/api-keys", ClientErrors, Some(RejectionsGone)),
+    ("auth/basic", ClientErrors, Some(RejectionsGone)),
+    ("security/policies", ClientErrors, Some(RejectionsGone)),
+    ("security/bot-detector", ClientErrors, Some(RejectionsGone)),
+    ("validation/json-schema", ClientErrors, None),
+    ("validation/cel", Errors, None),
+];
+/// A namespace and its rate, with the same two findings. A limit for all clients responds with 5xx.
+const LIMITS: [(&str, &str, FindingKind, Option<FindingKind>); 5] = [
+    (
+        "qos/ratelimit/router",
+        "client_max_rate",
+        ClientErrors,
+        Some(RejectionsGone),
+    ),
+    (
+        "qos/ratelimit/service",
+        "client_max_rate",
+        ClientErrors,
+        Some(RejectionsGone),
+    ),
+    ("qos/ratelimit/router", "max_rate", Errors, None),
+    ("qos/ratelimit/service", "max_rate", Errors, None),
+    ("qos/ratelimit/proxy", "max_rate", Errors, None),
+];
+
+pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
+    let (old, new) = (Normalized::of(old), Normalized::of(new));
+    let mut found = Vec::<DeclarableChange>::new();
+    let mut add = |endpoint: Option<EndpointPattern>, kind, what: String| {
+        let name = endpoint
+            .as_ref()
+            .map_or("the service".into(), ToString::to_string);
+        let expect = Expectation { kind, endpoint }.to_string();
+        match found.last_mut().filter(|it| it.expect == expect) {
+            Some(same) => same.description += &format!(" and {what}"),
+            None => found.push(DeclarableChange {
+                expect,
+                description: format!("{name} {what}"),
+            }),
+        }
+    };
+    for (kind, what) in differences(&old.root, &new.root) {
+        add(None, kind, what);
+    }
+    for (key, before) in &old.endpoints {
+        let endpoint = Some(EndpointPattern {
+            method: Some(key.1.clone()),
+            path: key.0.clone(),
+        });
+        let changes = match new.endpoints.get(key) {
+            None => vec![(Removed, "is removed".into())],
+            Some(after) => differences(before, after),
+        };
+        for (kind, what) in changes {
+            add(endpoint.clone(), kind, what);
+        }
+    }
+    found
+}
+
+/// Sorted by finding.
+fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
+    let mut found = Vec::new();
+    for (name, stricter, looser) in PROTECTIONS {
+        let (verb, kinds) = match (section(old, name), section(new, name)) {
+            (None, Some(_)) => ("gains", [Some(stricter), None]),
+            (Some(_), None) => ("loses", [None, looser]),
+            (Some(old), Some(new)) if !equal(old, new) => ("changes", [Some(stricter), looser]),
+            _ => continue,
+        };
+        found.extend(
+            kinds
+                .into_iter()
+                .flatten()
+                .map(|it| (it, format!("{verb} {name}"))),
+        );
+    }
+    for (name, key, stricter, looser) in LIMITS {
+        let [before, after] = [old, new].map(|it| allowance(section(it, name), key));
+        if after.0 < before.0 || after.1 < before.1 {
+            found.push((stricter, format!("gets a stricter `{key}`")));
+        }
+        if after.0 > before.0 || after.1 > before.1 {
+            found.extend(looser.map(|it| (it, format!("gets a looser `{key}`, or none"))));
+        }
+    }
+    found.sort_by_key(|it| it.0.name());
+    found
+}
+
+/// Of the level itself, or of its first backend that has one.
+fn section<'v>(level: &'v Value, name: &str) -> Option<&'v Value> {
+    let mut levels = std::iter::once(level).chain(backends(level));
+    levels.find_map(|it| it["extra_config"].get(name))
+}
+
+/// Requests a second, and in one burst; infinite without a limit.
+fn allowance(options: Option<&Value>, key: &str) -> (f64, f64) {
+    let positive = |key: &str| options?[key].as_f64().filter(|it| *it > 0.0);
+    let Some(rate) = positive(key) else {
+        return (f64::INFINITY, f64::INFINITY);
+    };
+    let every = options.and_then(|it| it["every"].as_str());
+    let every = every.and_then(|it| krakend_settings::parse_duration(it).ok());
+    let rate = rate / Duration::from_secs(every.unwrap_or(1).max(1)).as_secs_f64();
+    (
+        rate,
+        positive(&key.replace("max_rate", "capacity")).unwrap_or(rate),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn expectations(before: &Value, after: &Value) -> Vec<String> {
+        let document =
+            |extra: &Value| json!({"endpoints": [{"endpoint": "/a", "extra_config": extra}]});
+        let found = declarable(&document(before), &document(after));
+        found.into_iter().map(|it| it.expect).collect()
+    }
+
+    #[test]
+    fn a_stricter_endpoint_expects_rejections_and_a_looser_one_their_end() {
+        let limit = |rate: u32, every: &str| json!({"qos/ratelimit/router": {"client_max_rate": rate, "every": every}});
+        let validator = json!({"github.com/devopsfaith/krakend-jose/validator": {"alg": "HS256"}});
+        for (loose, strict) in [
+            (json!({}), validator.clone()),
+            (json!({}), limit(3, "1s")),
+            (limit(100, "1s"), limit(3, "1s")),
+            (limit(3, "1s"), limit(3, "1m")),
+        ] {
+            assert_eq!(expectations(&loose, &strict), ["client-errors:GET /a"]);
+            assert_eq!(expectations(&strict, &loose), ["rejections-gone:GET /a"]);
+        }
+        let renamed = json!({"auth/validator": {"alg": "HS256"}});
+        assert!(expectations(&validator, &renamed).is_empty());
+    }
+
+    #[test]
+    fn a_typo_in_a_path_is_a_removal() {
+        let document = |path: &str| json!({"endpoints": [{"endpoint": path}]});
+        let found = declarable(&document("/orders"), &document("/order"));
+        let found: Vec<_> = found
+            .iter()
+            .map(|it| (&*it.expect, &*it.description))
+            .collect();
+        assert_eq!(found, [("removed:GET /orders", "GET /orders is removed")]);
+    }
+}

@@ -1,0 +1,242 @@
+//! What a change can do to each endpoint, for the judge of rollouts. Where the documents cannot show that something is the same, it
+//! counts as changed.
+
+use std::collections::BTreeMap;
+
+use krakend_bundle::{KEY, for_each_file, has_reference};
+use krakend_document::shorten_namespaces;
+use krakend_domain::{Change, EndpointImpact, Impact};
+use krakend_gateway::{NO_ROUTE, as_krakend_reads};
+use serde_json::{Map, Value};
+
+use super::values::equal;
+
+/// Keys that change no response.
+const COSMETIC: [&str; 5] = ["@", "$schema", "name", "telemetry/", "documentation/"];
+/// Keys that cannot make a rejection go away, other than that of a limit.
+const TUNING: [&str; 4] = ["timeout", "cache_ttl", "concurrent_calls", "qos/"];
+const LIMITS: &str = "qos/ratelimit";
+
+static NOTHING: Value = Value::Null;
+
+/// A document with short namespaces, and with the digests of its bundled files in place of their paths.
+pub(super) struct Normalized {
+    /// Without endpoints.
+    pub root: Value,
+    /// By path and method.
+    pub endpoints: BTreeMap<(String, String), Value>,
+    /// Nodes render it themselves, so the document is only a preview.
+    is_preview: bool,
+}
+
+impl Normalized {
+    pub fn of(document: &Value) -> Self {
+        let mut root = as_krakend_reads(document).into_owned();
+        shorten_namespaces(&mut root);
+        let manifest = &document[KEY];
+        for_each_file(&mut root, &mut |path, _| {
+            *path = match manifest["files"][path.as_str()]["sha256"].as_str() {
+                Some(digest) => digest.into(),
+                // Like a variable, it has whatever content each node finds.
+                None => format!("${{FILE}}{path}"),
+            };
+        });
+        let mut root = without(&root, &COSMETIC);
+        let listed = root
+            .as_object_mut()
+            .and_then(|it| it.shift_remove("endpoints"));
+        let listed = listed
+            .as_ref()
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        let endpoints = listed.filter_map(|endpoint| {
+            let method = endpoint["method"].as_str().filter(|it| !it.is_empty());
+            let method = method.unwrap_or("GET").to_ascii_uppercase();
+            let mut endpoint = endpoint.clone();
+            endpoint.as_object_mut()?.shift_remove("method");
+            Some((
+                (endpoint["endpoint"].as_str()?.to_owned(), method),
+                endpoint,
+            ))
+        });
+        Self {
+            endpoints: endpoints.collect(),
+            root,
+            is_preview: !manifest["render"].is_null(),
+        }
+    }
+}
+
+pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
+    let has_other_variables = old[KEY]["variables"] != new[KEY]["variables"];
+    let (old, new) = (Normalized::of(old), Normalized::of(new));
+    // A restart reads secrets, files and the binary anew.
+    let is_unknown = change != Change::Version || old.is_preview || new.is_preview;
+    let differs = |old: &Value, new: &Value| !equal(old, new) || depends_on_node(new);
+    let access_differs = |old, new| differs(&without(old, &TUNING), &without(new, &TUNING));
+    let limits_differ = |old, new| {
+        let (old, new) = (limits(old), limits(new));
+        // Another engine may lack a limit. It refills all quotas too, which hides that for those with a long period.
+        let may_be_lost =
+            matches!(change, Change::Gateway(_)) && new.iter().any(|it| it.get("every").is_none());
+        let (old, new) = (Value::from(old), Value::from(new));
+        !equal(&old, &new) || may_be_lost || (has_other_variables && depends_on_node(&new))
+    };
+    let of_root = EndpointImpact {
+        is_changed: is_unknown || differs(&old.root, &new.root),
+        access_changed: is_unknown || access_differs(&old.root, &new.root),
+        limit_changed: limits_differ(&old.root, &new.root),
+        backends_changed: !equal(&old.root["host"], &new.root["host"]),
+        ..EndpointImpact::default()
+    };
+    let mut impacts = BTreeMap::new();
+    for key in old.endpoints.keys().chain(new.endpoints.keys()) {
+        let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NOTHING));
+        let patterns = [before, after].into_iter().flat_map(backends);
+        let patterns = patterns.filter_map(|it| Some(it["url_pattern"].as_str()?.to_owned()));
+        let impact = EndpointImpact {
+            is_changed: of_root.is_changed || differs(before, after),
+            is_added: before.is_null(),
+            is_removed: after.is_null(),
+            access_changed: of_root.access_changed || access_differs(before, after),
+            limit_changed: of_root.limit_changed || limits_differ(before, after),
+            backends_changed: of_root.backends_changed
+                || !equal(&before["backend"], &after["backend"]),
+            has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
+            backends: patterns.collect(),
+        };
+        impacts.insert(key.clone(), impact);
+    }
+    let unrouted = EndpointImpact {
+        is_changed: impacts.values().any(|it| it.is_removed) || !equal(&old.root, &new.root),
+        ..EndpointImpact::default()
+    };
+    impacts.insert((NO_ROUTE.into(), String::new()), unrouted);
+    Impact(impacts)
+}
+
+pub(super) fn backends(endpoint: &Value) -> impl Iterator<Item = &Value> {
+    endpoint["backend"].as_array().into_iter().flatten()
+}
+
+/// The options of a level's rate limits, and of those of its backends.
+fn limits(level: &Value) -> Vec<Value> {
+    let levels = std::iter::once(level).chain(backends(level));
+    let sections = levels
+        .filter_map(|it| it["extra_config"].as_object())
+        .flatten();
+    let limits = sections.filter(|(name, _)| name.starts_with(LIMITS));
+    limits.map(|(_, options)| options.clone()).collect()
+}
+
+/// Whether it names a variable, a secret or a file, which a node reads anew with each version.
+fn depends_on_node(value: &Value) -> bool {
+    match value {
+        Value::String(text) => has_reference(text) || text.contains("{{"),
+        Value::Array(items) => items.iter().any(depends_on_node),
+        Value::Object(members) => members.values().any(depends_on_node),
+        _ => false,
+    }
+}
+
+/// Without the keys that begin like one of `prefixes`, at the root, in endpoints and backends, and in their `extra_config`.
+fn without(level: &Value, prefixes: &[&str]) -> Value {
+    match level {
+        Value::Array(levels) => levels.iter().map(|it| without(it, prefixes)).collect(),
+        Value::Object(members) => {
+            let kept = members
+                .iter()
+                .filter(|(key, _)| !prefixes.iter().any(|it| key.starts_with(it)));
+            let kept = kept.map(|(key, value)| match key.as_str() {
+                "endpoints" | "backend" | "extra_config" => (key.clone(), without(value, prefixes)),
+                _ => (key.clone(), value.clone()),
+            });
+            let is_empty =
+                |it: &(String, Value)| it.0 == "extra_config" && it.1 == Value::from(Map::new());
+            kept.filter(|it| !is_empty(it))
+                .collect::<Map<_, _>>()
+                .into()
+        }
+        other => other.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::GatewayKind;
+    use serde_json::json;
+
+    use super::*;
+
+    fn document() -> Value {
+        let extra = json!({
+            "auth/validator": {"alg": "HS256"},
+            "qos/ratelimit/router": {"client_max_rate": 5},
+            "modifier/lua-proxy": {"sources": ["a.lua"]},
+        });
+        let backend = json!([{"url_pattern": "/a/{id}"}]);
+        json!({
+            "version": 3,
+            "endpoints": [{"endpoint": "/a/{id}", "extra_config": extra, "backend": backend}],
+            KEY: {"files": {"a.lua": {"sha256": "1"}}},
+        })
+    }
+
+    /// Whether the endpoint, its access and its limit count as changed.
+    fn flags(old: &Value, new: &Value, change: Change) -> [bool; 3] {
+        let impact = &impact(old, new, change).0[&("/a/{id}".into(), "GET".into())];
+        [
+            impact.is_changed,
+            impact.access_changed,
+            impact.limit_changed,
+        ]
+    }
+
+    #[test]
+    fn each_edit_marks_only_what_it_can_affect() {
+        type Edit = fn(&mut Value);
+        let edits: [(Edit, [bool; 3]); 7] = [
+            (|it| it["name"] = json!("new"), [false; 3]),
+            (
+                |it| it["extra_config"] = json!({"telemetry/logging": {}}),
+                [false; 3],
+            ),
+            (|it| it["endpoints"][0]["method"] = json!("get"), [false; 3]),
+            (|it| it["timeout"] = json!("9s"), [true, false, false]),
+            (
+                |it| it[KEY]["files"]["a.lua"]["sha256"] = json!("2"),
+                [true, true, false],
+            ),
+            (
+                |it| it["endpoints"][0]["extra_config"]["auth/validator"] = json!({}),
+                [true, true, false],
+            ),
+            (
+                |it| it["endpoints"][0]["extra_config"]["qos/ratelimit/router"] = json!({}),
+                [true, false, true],
+            ),
+        ];
+        for (edit, expected) in edits {
+            let mut new = document();
+            edit(&mut new);
+            assert_eq!(flags(&document(), &new, Change::Version), expected, "{new}");
+        }
+    }
+
+    #[test]
+    fn what_only_the_nodes_know_counts_as_changed() {
+        let same = document();
+        assert_eq!(flags(&same, &same, Change::Restart), [true, true, false]);
+        assert_eq!(
+            flags(&same, &same, Change::Gateway(GatewayKind::Krakend)),
+            [true; 3]
+        );
+        let mut unbundled = document();
+        unbundled[KEY] = json!({});
+        assert_eq!(
+            flags(&unbundled, &unbundled, Change::Version),
+            [true, true, false]
+        );
+    }
+}

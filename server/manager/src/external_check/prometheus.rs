@@ -1,0 +1,136 @@
+//! Prometheus' instant queries (https://prometheus.io/docs/prometheus/latest/querying/api/).
+
+use http::StatusCode;
+use krakend_domain::CheckOutcome;
+use serde_json::Value;
+
+use super::CheckContext;
+
+/// `rate()` needs two scrapes, which are usually 15 or 30 seconds apart.
+const MIN_WINDOW_S: u64 = 60;
+
+/// The query with the values of its placeholders.
+pub(super) fn fill(query: &str, context: &CheckContext) -> String {
+    let values = [
+        ("${fleet}", context.fleet.clone()),
+        ("${version}", context.version.to_string()),
+        (
+            "${window}",
+            format!("{}s", context.window_s.max(MIN_WINDOW_S)),
+        ),
+        ("${new_nodes}", alternatives(&context.new_nodes)),
+        ("${old_nodes}", alternatives(&context.old_nodes)),
+    ];
+    let fill_one = |query: String, (name, value): &(&str, String)| query.replace(name, value);
+    values.iter().fold(query.to_owned(), fill_one)
+}
+
+/// A regular expression for exactly these names, for use between double quotes. Nodes choose their names, so all else is escaped.
+fn alternatives(names: &[String]) -> String {
+    let escape = |it: char| {
+        if it.is_ascii_alphanumeric() || "-_".contains(it) {
+            it.to_string()
+        } else {
+            format!("\\\\x{{{:x}}}", u32::from(it))
+        }
+    };
+    let names = names
+        .iter()
+        .map(|name| name.chars().map(escape).collect::<String>());
+    names.collect::<Vec<_>>().join("|")
+}
+
+pub(super) fn form(query: &str, context: &CheckContext) -> String {
+    let query = fill(query, context);
+    form_urlencoded::Serializer::new(String::new())
+        .append_pair("query", &query)
+        .finish()
+}
+
+/// An empty result or NaN is no result: a misspelt metric must not let a version through.
+pub(super) fn evaluate(
+    status: StatusCode,
+    body: &[u8],
+    min: Option<f64>,
+    max: Option<f64>,
+) -> (CheckOutcome, String) {
+    let response: Value = serde_json::from_slice(body).unwrap_or_default();
+    let unusable = |text: String| (CheckOutcome::Unreachable, text);
+    let result = &response["data"]["result"];
+    let samples: Vec<&Value> = match (response["data"]["resultType"].as_str(), result.as_array()) {
+        (Some("scalar"), _) => vec![result],
+        (Some("vector"), Some(series)) => series.iter().map(|it| &it["value"]).collect(),
+        (Some(other), _) => {
+            return unusable(format!(
+                "the result is a {other}; the query must give numbers"
+            ));
+        }
+        (None, _) => {
+            let error = response["error"]
+                .as_str()
+                .unwrap_or("no result of Prometheus");
+            return unusable(format!("status {}: {error}", status.as_u16()));
+        }
+    };
+    let values = samples
+        .iter()
+        .filter_map(|it| it[1].as_str()?.parse::<f64>().ok());
+    let values: Vec<_> = values.filter(|it| !it.is_nan()).collect();
+    let Some(highest) = values.iter().copied().reduce(f64::max) else {
+        return unusable(
+            "the query gives no data, or NaN; if that is fine, write `(QUERY >= 0) or vector(0)`"
+                .into(),
+        );
+    };
+    let lowest = values.iter().copied().fold(highest, f64::min);
+    match (min, max) {
+        (_, Some(max)) if highest > max => {
+            (CheckOutcome::Failed, format!("{highest} is above {max}"))
+        }
+        (Some(min), _) if lowest < min => {
+            (CheckOutcome::Failed, format!("{lowest} is below {min}"))
+        }
+        (_, Some(max)) => (CheckOutcome::Passed, format!("{highest} is at most {max}")),
+        (_, None) => (
+            CheckOutcome::Passed,
+            format!("{lowest} is at least {}", min.unwrap_or(lowest)),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn every_series_must_lie_within_the_bounds_and_no_data_is_no_result() {
+        let outcome = |values: &[&str]| {
+            let series: Vec<_> = values
+                .iter()
+                .map(|it| json!({"value": [1.0, it]}))
+                .collect();
+            let body = json!({"data": {"resultType": "vector", "result": series}}).to_string();
+            evaluate(StatusCode::OK, body.as_bytes(), Some(1.0), Some(2.0)).0
+        };
+        assert_eq!(outcome(&["1", "2", "NaN"]), CheckOutcome::Passed);
+        for outside in ["0.5", "2.5", "+Inf"] {
+            assert_eq!(outcome(&["1.5", outside]), CheckOutcome::Failed);
+        }
+        assert_eq!(outcome(&[]), CheckOutcome::Unreachable);
+        assert_eq!(outcome(&["NaN"]), CheckOutcome::Unreachable);
+    }
+
+    #[test]
+    fn a_node_s_name_stays_a_name_in_a_query() {
+        let context = CheckContext {
+            new_nodes: vec!["gw-1".into(), "a.\"}".into()],
+            ..CheckContext::default()
+        };
+        assert_eq!(
+            fill(r#"up{node=~"${new_nodes}"}[${window}]"#, &context),
+            r#"up{node=~"gw-1|a\\x{2e}\\x{22}\\x{7d}"}[60s]"#
+        );
+    }
+}

@@ -1,0 +1,159 @@
+//! Refuses an external check that could never give a result, before it pauses a rollout.
+
+use http::{HeaderValue, Uri};
+use krakend_api::ExternalCheckRequest;
+use krakend_connect::Connector;
+use krakend_domain::{CheckKind, Credential, ExternalCheck};
+
+use super::{CA_SETTING, CheckContext, prometheus};
+
+/// Of URL, query, authorization and certificates together.
+const MAX_BYTES: usize = 256 << 10;
+
+/// No message quotes the URL or the authorization.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidCheckError {
+    #[error(
+        "a check is either `prometheus` with a `query` and `min` or `max`, or a `webhook` without those"
+    )]
+    Kind,
+    #[error("the URL must begin with http:// or https:// and name a host")]
+    Url,
+    #[error("the URL holds a user name: give `authorization` (--authorization-file) instead")]
+    UserInUrl,
+    #[error("the URL of a Prometheus server has no query string")]
+    QueryInUrl,
+    #[error("`min` and `max` must be finite, and `min` not above `max`")]
+    Bounds,
+    #[error(
+        "the query has an unknown placeholder; there are ${{fleet}}, ${{version}}, ${{window}}, ${{new_nodes}} and ${{old_nodes}}"
+    )]
+    Placeholder,
+    #[error("the authorization must be one line of ASCII, such as a token or `Basic …`")]
+    Authorization,
+    #[error("`ca_pem` (--check-ca-file) holds no usable certificate in PEM")]
+    Certificate,
+    #[error("the check is larger than {MAX_BYTES} bytes")]
+    TooLarge,
+}
+
+pub fn validate(request: ExternalCheckRequest) -> Result<ExternalCheck, InvalidCheckError> {
+    let texts = [
+        &request.prometheus,
+        &request.webhook,
+        &request.query,
+        &request.authorization,
+        &request.ca_pem,
+    ];
+    if texts.into_iter().flatten().map(String::len).sum::<usize>() > MAX_BYTES {
+        return Err(InvalidCheckError::TooLarge);
+    }
+    let (min, max) = (request.min, request.max);
+    let has_bound = min.is_some() || max.is_some();
+    let query = request.query.filter(|it| !it.trim().is_empty());
+    let (url, kind) = match (&request.prometheus, &request.webhook, query) {
+        (Some(url), None, Some(query)) if has_bound => {
+            if url.contains('?') {
+                return Err(InvalidCheckError::QueryInUrl);
+            }
+            if prometheus::fill(&query, &CheckContext::default()).contains("${") {
+                return Err(InvalidCheckError::Placeholder);
+            }
+            let server = url
+                .trim()
+                .trim_end_matches('/')
+                .trim_end_matches("/api/v1/query");
+            (server, CheckKind::Prometheus { query, min, max })
+        }
+        (None, Some(url), None) if !has_bound => (url.trim(), CheckKind::Webhook),
+        _ => return Err(InvalidCheckError::Kind),
+    };
+    if min.into_iter().chain(max).any(|it| !it.is_finite())
+        || min.zip(max).is_some_and(|it| it.0 > it.1)
+    {
+        return Err(InvalidCheckError::Bounds);
+    }
+    let uri: Uri = url.parse().map_err(|_| InvalidCheckError::Url)?;
+    let authority = uri.authority().filter(|it| !it.host().is_empty());
+    let authority = authority.filter(|_| matches!(uri.scheme_str(), Some("http" | "https")));
+    if authority
+        .ok_or(InvalidCheckError::Url)?
+        .as_str()
+        .contains('@')
+    {
+        return Err(InvalidCheckError::UserInUrl);
+    }
+    if let Some(pem) = &request.ca_pem {
+        let connector = Connector::with_authorities(Some(pem.as_bytes()), CA_SETTING);
+        if connector.is_err() || !pem.contains("BEGIN CERTIFICATE") {
+            return Err(InvalidCheckError::Certificate);
+        }
+    }
+    Ok(ExternalCheck {
+        url: url.into(),
+        kind,
+        authorization: request
+            .authorization
+            .as_deref()
+            .map(credential)
+            .transpose()?,
+        ca_pem: request.ca_pem,
+    })
+}
+
+fn credential(text: &str) -> Result<Credential, InvalidCheckError> {
+    let text = text.trim();
+    if text.is_empty() || !text.is_ascii() || HeaderValue::from_str(text).is_err() {
+        return Err(InvalidCheckError::Authorization);
+    }
+    let scheme = if text.contains(' ') { "" } else { "Bearer " };
+    Ok(Credential(format!("{scheme}{text}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn validated(request: Value) -> Result<ExternalCheck, InvalidCheckError> {
+        validate(serde_json::from_value(request).expect("a request"))
+    }
+
+    #[test]
+    fn a_check_that_could_never_work_is_refused_with_its_cause() {
+        use InvalidCheckError::*;
+        for (request, error) in [
+            (json!({}), Kind),
+            (json!({"prometheus": "http://p", "query": "up"}), Kind),
+            (json!({"webhook": "hooks.example.org/a"}), Url),
+            (json!({"webhook": "https://user:secret@h/"}), UserInUrl),
+            (
+                json!({"prometheus": "http://p", "query": "up", "min": 2, "max": 1}),
+                Bounds,
+            ),
+            (
+                json!({"prometheus": "http://p", "query": "up[${windwo}]", "max": 1}),
+                Placeholder,
+            ),
+            (
+                json!({"webhook": "http://h", "authorization": "a\r\nb: c"}),
+                Authorization,
+            ),
+            (
+                json!({"webhook": "http://h", "ca_pem": "none"}),
+                Certificate,
+            ),
+        ] {
+            assert_eq!(validated(request).err(), Some(error));
+        }
+    }
+
+    #[test]
+    fn a_pasted_query_url_and_a_bare_token_work() {
+        let request = json!({"prometheus": "http://p/api/v1/query/", "query": "up", "min": 1, "authorization": "t\r\n"});
+        let check = validated(request).expect("valid");
+        assert_eq!(check.url, "http://p");
+        assert_eq!(check.authorization, Some(Credential("Bearer t".into())));
+    }
+}

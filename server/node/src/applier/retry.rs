@@ -1,0 +1,81 @@
+//! Tries a version again when the node has none to serve, and lacked only a secret or a file. Agents such as Vault's write those
+//! some seconds after the node has started.
+
+use std::sync::{Arc, PoisonError};
+
+use super::{Applier, RETRY};
+
+/// A version that this machine could not complete.
+#[derive(Clone)]
+pub(super) struct Incomplete {
+    document: Arc<Vec<u8>>,
+    number: u64,
+    error: String,
+}
+
+impl Applier {
+    /// The version that the node waits to complete, and what is missing.
+    pub fn missing_input(&self) -> Option<(u64, String)> {
+        let incomplete = self.incomplete()?;
+        Some((incomplete.number, incomplete.error))
+    }
+
+    /// After a version failed to start. A node that serves another keeps its refusal, which the publisher has been told.
+    pub(super) fn note_failure(&self, number: u64, document: &Arc<Vec<u8>>) {
+        let is_serving = self.standing().serving;
+        let error = (!is_serving).then(|| self.input_error(document)).flatten();
+        if error.is_some() {
+            tracing::info!(
+                "version {number} is tried again as soon as its secrets and files are there"
+            );
+        }
+        self.set_incomplete(error.map(|error| Incomplete {
+            document: document.clone(),
+            number,
+            error,
+        }));
+    }
+
+    /// Returns when the inputs of an incomplete version have arrived, and never if there is none.
+    pub(super) async fn inputs_arrived(&self) {
+        loop {
+            let Some(incomplete) = self.incomplete() else {
+                return std::future::pending().await;
+            };
+            tokio::time::sleep(RETRY).await;
+            if self.input_error(&incomplete.document).is_none() {
+                self.standing().refused = None;
+                return self.set_incomplete(None);
+            }
+        }
+    }
+
+    fn input_error(&self, document: &Arc<Vec<u8>>) -> Option<String> {
+        let engine = self.runtime.kind().engine();
+        let error = match self.bundles.ready(document) {
+            Ok(ready) => self
+                .runtime
+                .check_files(engine, ready.document())
+                .err()?
+                .to_string(),
+            Err(refusal) => refusal.to_string(),
+        };
+        Some(krakend_log::hidden(&error).into_owned())
+    }
+
+    fn incomplete(&self) -> Option<Incomplete> {
+        let incomplete = self
+            .incomplete
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        incomplete.filter(|_| !self.standing().serving)
+    }
+
+    fn set_incomplete(&self, incomplete: Option<Incomplete>) {
+        *self
+            .incomplete
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = incomplete;
+    }
+}
