@@ -290,6 +290,15 @@ pub fn parse<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, Failure>
     })
 }
 
+/// For bodies whose members are all optional: serde would fill them from an array by position.
+pub fn parse_object<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, Failure> {
+    if body.trim_ascii_start().starts_with(b"[") {
+        let text = format!("the body must be {form}, not an array");
+        return Err(Failure::bad_request("malformed", text));
+    }
+    parse(body, form)
+}
+
 /// To JSON `60.0` is a whole number, and some languages write them so.
 fn whole(value: Value) -> Value {
     /// Beyond it not every whole number can be told from the next.

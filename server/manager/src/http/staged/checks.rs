@@ -15,7 +15,7 @@ use super::how::bad_policy;
 use crate::external_check;
 use crate::http::{
     Api, access::Admin, configuration::fleet_name, openapi::common, problem::Failure,
-    tokens::parse, write,
+    tokens::parse_object, write,
 };
 
 pub fn shown_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
@@ -64,7 +64,7 @@ pub async fn set(
         return Err(bad_policy(text));
     }
     let form = "{\"prometheus\", \"query\", \"min\"?, \"max\"?} or {\"webhook\"}";
-    let check = external_check::validate(parse(&body, form)?);
+    let check = external_check::validate(parse_object(&body, form)?);
     let command = Command::SetExternalCheck {
         fleet: fleet_name(&fleet)?,
         name: name.clone(),

@@ -16,7 +16,7 @@ use utoipa::IntoParams;
 use super::how::bad_policy;
 use crate::http::{
     Api, access::Operator, configuration::fleet_name, openapi::common, problem::Failure,
-    tokens::parse, write,
+    tokens::parse_object, write,
 };
 
 const PPM_PER_POINT: f64 = 10_000.0;
@@ -146,7 +146,10 @@ pub async fn set(
 ) -> Result<Response, Failure> {
     let command = Command::SetJudgeSettings {
         fleet: fleet_name(&fleet)?,
-        settings: settings(&parse(&body, "settings such as {\"error_margin\": 0.5}")?)?,
+        settings: settings(&parse_object(
+            &body,
+            "settings such as {\"error_margin\": 0.5}",
+        )?)?,
         by: caller.name.clone(),
     };
     let request: [&[u8]; 3] = [b"PUT judge", fleet.as_bytes(), &body];
