@@ -224,7 +224,7 @@ async fn only_ticked_changes_are_declared(page: &Page<'_>, dir: &Path, text: &st
     page.picture(dir, "rollout-intended").await?;
     page.click("confirm").await?;
     page.shows("track-title", "v4").await?;
-    let rollout = page.api("/v1/fleets/default/rollouts/4").await?;
+    let rollout = page.api("/v1/fleets/default/rollouts/3").await?;
     ensure!(
         rollout["expected"] == json!(["removed:GET /home/{id}"]),
         "{rollout}"

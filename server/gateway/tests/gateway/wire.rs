@@ -291,8 +291,9 @@ async fn answers_are_kept_as_their_headers_allow() {
     for time in 0..2 {
         gateway.apply_document(&document);
         for (path, asked) in [
-            ("/kept", 1),
-            ("/kept-packed", 1),
+            // The cache outlives the first configuration.
+            ("/kept", 1 - time),
+            ("/kept-packed", 1 - time),
             ("/kept-not", 3),
             ("/tagged", 3),
         ] {
@@ -308,7 +309,7 @@ async fn answers_are_kept_as_their_headers_allow() {
             assert_eq!(seen.len(), asked, "{path} with configuration {time}");
             let asks = |line: &String| line == "If-None-Match: \"t\"";
             let asked_again = seen.iter().filter(|it| it.iter().any(asks)).count();
-            assert_eq!(asked_again, if path == "/tagged" { 2 } else { 0 });
+            assert_eq!(asked_again, if path == "/tagged" { 2 + time } else { 0 });
         }
     }
 }

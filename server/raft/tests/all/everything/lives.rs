@@ -194,11 +194,14 @@ pub fn of_level_12() -> Vec<Step> {
             },
             by: "admin".into(),
         }),
-        always(Command::BeginRollout {
-            fleet: bundled(),
-            gateway: None,
-            how: Box::default(),
-            by: "admin".into(),
+        always(Command::WithJudgeOptions {
+            options: Box::default(),
+            command: Box::new(Command::BeginRollout {
+                fleet: bundled(),
+                gateway: None,
+                how: Box::default(),
+                by: "admin".into(),
+            }),
         }),
     ]
 }
