@@ -1,4 +1,4 @@
-//! What operators tell the judge: intended changes, thresholds, chosen canaries and external checks.
+//! The judge's options: intended changes, thresholds, chosen canaries and external checks.
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::Ask;

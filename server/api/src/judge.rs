@@ -1,4 +1,4 @@
-//! What operators tell the judge of rollouts, and what it reports besides its findings.
+//! The settings and external checks of the rollout judge, and its notes.
 
 use serde::{Deserialize, Serialize};
 

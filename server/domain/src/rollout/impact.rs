@@ -1,4 +1,4 @@
-//! What a change can do to each endpoint, as far as the difference between two configurations shows.
+//! The possible effects of a change on each endpoint, derived from the difference between two configurations.
 
 use std::collections::BTreeMap;
 

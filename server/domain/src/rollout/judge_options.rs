@@ -1,4 +1,4 @@
-//! What operators tell the judge: thresholds and exclusions of a fleet, and the findings that one version is meant to cause.
+//! The judge's options: thresholds and exclusions of a fleet, and the findings that one version is meant to cause.
 
 use std::{fmt, str::FromStr};
 

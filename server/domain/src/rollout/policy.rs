@@ -231,7 +231,7 @@ pub(super) fn wrong(text: &str, expected: &str) -> PolicyError {
     PolicyError(format!("{text:?} is not {expected}"))
 }
 
-/// What follows `prefix:`.
+/// The text after `prefix:`.
 fn after_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
     let (word, rest) = text.split_once(':')?;
     word.trim()

@@ -23,7 +23,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const MAX_TEXT_CHARS: usize = 300;
 const CA_SETTING: &str = "--check-ca-file";
 
-/// What a check is asked about. A webhook gets it as its body.
+/// The subject of a check. A webhook gets it as its body.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct CheckContext {
     check: String,

@@ -41,7 +41,7 @@ pub struct Comparison {
     pub endpoints: Vec<ComparedEndpoint>,
 }
 
-/// What a comparison has in addition from [`crate::JUDGE_LEVEL`] on.
+/// The additional parts of a comparison from [`crate::JUDGE_LEVEL`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonDetails {
     /// The switched nodes before their switch, in total and for each of the comparison's endpoints.

@@ -31,7 +31,7 @@ const MAX_NOTES: usize = 10;
 const MIN_EXTENSION_MS: u64 = 180_000;
 const MAX_EXTENSION_MS: u64 = 600_000;
 
-/// What follows from a comparison.
+/// The conclusion drawn from a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// No switched node has sent a whole sample yet.

@@ -3,7 +3,7 @@
 use super::SAMPLE_MS;
 use crate::{BackendSample, EndpointSample, Millis, Sample, Sketch};
 
-/// What a node counts in ten seconds: by endpoint, so many answers with a status and a latency.
+/// One node's sample of ten seconds: response counts by endpoint, status and latency.
 #[derive(Clone, Debug)]
 pub struct Traffic {
     pub answers: Vec<(&'static str, u16, u64, f64)>,
