@@ -213,7 +213,7 @@ impl<'s> Cluster<'s> {
     }
 }
 
-/// What a manager would read from the two documents. Half of the harmless changes touch an endpoint's backends, half its validator.
+/// The impact that a manager would derive from the documents. Half of the harmless changes touch an endpoint's backends, half its validator.
 fn impact(scenario: &Scenario) -> Impact {
     let mut random = Random::new(scenario.seed, 4);
     let endpoints = scenario.endpoints.iter().enumerate();

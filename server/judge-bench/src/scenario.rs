@@ -73,7 +73,7 @@ pub struct Noise {
     pub blips_per_hour: f64,
 }
 
-/// What operators do to the nodes meanwhile.
+/// Operations on the nodes during the rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Maintenance {
     None,
@@ -87,7 +87,7 @@ pub enum Maintenance {
     },
 }
 
-/// What is wrong with a bad version.
+/// The defect of a bad version.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
     pub kind: FaultKind,

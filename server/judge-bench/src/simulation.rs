@@ -25,7 +25,7 @@ pub enum Ending {
     NotJudged,
 }
 
-/// What happened in one scenario.
+/// The result of one scenario.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub ending: Ending,

@@ -14,7 +14,7 @@ const MAX_INTERVAL_MS: u64 = 10_000;
 const MIN_INTERVAL_MS: u64 = 1_000;
 
 /// One finished request.
-struct Finished {
+struct CheckResponse {
     name: String,
     asked_ms: Millis,
     outcome: CheckOutcome,
@@ -28,7 +28,7 @@ pub struct CheckRunner {
     checks: BTreeMap<String, ExternalCheck>,
     results: BTreeMap<String, CheckResult>,
     in_flight: BTreeSet<String>,
-    requests: JoinSet<Finished>,
+    requests: JoinSet<CheckResponse>,
 }
 
 impl CheckRunner {
@@ -66,7 +66,7 @@ impl CheckRunner {
                 let (name, check) = (name.clone(), check.clone());
                 self.requests.spawn(async move {
                     let (outcome, text) = external_check::ask(&check, &context).await;
-                    Finished {
+                    CheckResponse {
                         name,
                         asked_ms: now,
                         outcome,

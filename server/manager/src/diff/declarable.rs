@@ -7,7 +7,7 @@ use krakend_domain::FindingKind::{self, ClientErrors, Errors, RejectionsGone, Re
 use krakend_domain::{EndpointPattern, Expectation};
 use serde_json::Value;
 
-use super::impact::{Normalized, backends};
+use super::impact::{NormalizedDocument, backends};
 use super::values::equal;
 
 /// A namespace, the finding when it begins to reject requests, and the one when it stops.
@@ -40,7 +40,7 @@ const LIMITS: [(&str, &str, FindingKind, Option<FindingKind>); 5] = [
 ];
 
 pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
-    let (old, new) = (Normalized::of(old), Normalized::of(new));
+    let (old, new) = (NormalizedDocument::of(old), NormalizedDocument::of(new));
     let mut found = Vec::<DeclarableChange>::new();
     let mut add = |endpoint: Option<EndpointPattern>, kind, what: String| {
         let name = endpoint

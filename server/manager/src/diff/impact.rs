@@ -1,4 +1,4 @@
-//! What a change can do to each endpoint, for the judge of rollouts. Where the documents cannot show that something is the same, it
+//! The impact of a change on each endpoint, for the rollout judge. Where the documents cannot show that something is the same, it
 //! counts as changed.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const LIMITS: &str = "qos/ratelimit";
 static NOTHING: Value = Value::Null;
 
 /// A document with short namespaces, and with the digests of its bundled files in place of their paths.
-pub(super) struct Normalized {
+pub(super) struct NormalizedDocument {
     /// Without endpoints.
     pub root: Value,
     /// By path and method.
@@ -29,7 +29,7 @@ pub(super) struct Normalized {
     is_preview: bool,
 }
 
-impl Normalized {
+impl NormalizedDocument {
     pub fn of(document: &Value) -> Self {
         let mut root = as_krakend_reads(document).into_owned();
         shorten_namespaces(&mut root);
@@ -70,7 +70,7 @@ impl Normalized {
 
 pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     let has_other_variables = old[KEY]["variables"] != new[KEY]["variables"];
-    let (old, new) = (Normalized::of(old), Normalized::of(new));
+    let (old, new) = (NormalizedDocument::of(old), NormalizedDocument::of(new));
     // A restart reads secrets, files and the binary anew.
     let is_unknown = change != Change::Version || old.is_preview || new.is_preview;
     let differs = |old: &Value, new: &Value| !equal(old, new) || depends_on_node(new);

@@ -167,7 +167,7 @@ async fn against_serving(store: Store, draft: Draft) -> Option<ConfigurationDiff
     let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));
     let text = draft.text.get_untracked();
     let diff = api::write(Method::POST, &path, Some(&text), &[]).await;
-    // What is wrong with the document is reported when it is published.
+    // Errors in the document are reported when it is published.
     diff.and_then(|answer| api::parse(&answer)).ok()
 }
 
