@@ -173,6 +173,14 @@ pub enum ChangeError {
         "manager {0} does not answer, and with a vote it could keep the group from writing: start it, or see why the leader does not reach it"
     )]
     Silent(Uuid),
+    #[error(
+        "the manager {name} cannot be reached at {address}, which it advertises ({error}): set its `advertise` to an address at which the other managers reach it, and restart it"
+    )]
+    WrongAddress {
+        name: String,
+        address: String,
+        error: String,
+    },
 }
 
 /// The port for other managers cannot be served.

@@ -31,7 +31,7 @@ pub use group::{
 #[doc(hidden)]
 pub use krakend_storage::failpoint;
 pub use krakend_storage::{DiskSpace, Durations, Identity, SyncFault, WrittenBackup};
-pub use network::{MAX_COMMAND_BYTES, PeerService, PeerVerify};
+pub use network::{MAX_COMMAND_BYTES, PeerService, PeerVerify, WrongAddress};
 pub use offline::{
     BackupContents, BackupMeta, Founded, Frozen, KindSize, OfflineError, RestoreOrder, Survey,
     SurveyedMember, read_backup, recover, restore, survey, verify_backup,

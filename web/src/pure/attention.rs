@@ -98,7 +98,8 @@ fn place(kind: &str) -> &'static str {
         "node" | "gateway" | "statistics" | "gossip" | "duplicate" => "/nodes",
         "drift" => "/configuration/drift",
         "license" | "no" => "/licence",
-        "clock" | "disk" | "state" | "states" | "damaged" | "taking" | "secret" => "/managers",
+        "clock" | "disk" | "state" | "states" | "damaged" | "taking" | "secret" | "wrong"
+        | "left" => "/managers",
         _ => "/events",
     }
 }

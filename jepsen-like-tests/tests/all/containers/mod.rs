@@ -1,17 +1,16 @@
 //! Nodes that come and go as pods do, in a group that is set up from files alone. Plain processes stand in for the containers.
 
+mod advertise;
 mod certificates;
 mod cluster;
 mod jobs;
-
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::wait::{Seen, until};
 use serde_json::Value;
 
-use crate::group::{Group, LIMIT};
+use crate::group::LIMIT;
 use cluster::{Cluster, OLD_SECRET, SECRET};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -219,92 +218,6 @@ async fn a_wrong_secret_is_an_event_and_a_new_one_needs_no_restart() -> Result<(
     let log = std::fs::read_to_string(cluster.group.managers[0].log())?;
     ensure!(!log.contains(SECRET) && !log.contains(other));
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_advertised_address_is_named_and_the_group_forms_once_it_is_corrected() -> Result<()>
-{
-    let mut group = Group::lay_out(3, |_| String::new(), |_, program| Ok(program.to_owned()))?;
-    let file = group.managers[1].settings();
-    let right = std::fs::read_to_string(&file)?;
-    // Nothing listens at this address of the loopback network.
-    std::fs::write(
-        &file,
-        right.replace("advertise: 127.0.0.1", "advertise: 127.0.0.9"),
-    )?;
-    (0..3).try_for_each(|at| group.restart(at))?;
-    let readiness = async |group: &Group, at| {
-        Ask::get("/readyz")
-            .send(group.http(at), Duration::from_secs(5))
-            .await
-    };
-    for at in 0..3 {
-        until("the wrong address is named", LIMIT, || async {
-            let reason = readiness(&group, at).await?.excerpt();
-            Ok(
-                if reason.contains("manager-2 cannot be reached at 127.0.0.9") {
-                    Seen::Yes(())
-                } else {
-                    Seen::No(reason)
-                },
-            )
-        })
-        .await?;
-    }
-    group.kill(1).await?;
-    std::fs::write(&file, right)?;
-    group.restart(1)?;
-    for at in 0..3 {
-        until("it is ready", LIMIT, || async {
-            readiness(&group, at).await?.ok().map(|_| Seen::Yes(()))
-        })
-        .await?;
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_leader_replicates_to_a_manager_that_moved_twice() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
-    cluster
-        .run("managers transfer-leadership manager-1", 0)
-        .await?;
-    let file = cluster.group.managers[2].settings();
-    let right = std::fs::read_to_string(&file)?;
-    for address in ["127.0.0.9", "127.0.0.1"] {
-        cluster.group.kill(2).await?;
-        std::fs::write(
-            &file,
-            right.replace("advertise: 127.0.0.1", &format!("advertise: {address}")),
-        )?;
-        cluster.group.restart(2)?;
-        until("the membership has the address", LIMIT, || async {
-            let managers = cluster.get("/v1/managers").await?.to_string();
-            Ok(
-                if managers.contains("127.0.0.9") == (address == "127.0.0.9") {
-                    Seen::Yes(())
-                } else {
-                    Seen::No(managers)
-                },
-            )
-        })
-        .await?;
-        // The new leader opens its connections with the wrong address.
-        if address == "127.0.0.9" {
-            cluster
-                .run("managers transfer-leadership manager-2", 0)
-                .await?;
-        }
-    }
-    let http = cluster.group.http(2);
-    until("it is ready", LIMIT, || async {
-        Ask::get("/readyz")
-            .send(http, LIMIT)
-            .await?
-            .ok()
-            .map(|_| Seen::Yes(()))
-    })
-    .await
 }
 
 impl Cluster {

@@ -153,10 +153,11 @@ fn node_of(record: &krakend_domain::ManagerRecord) -> ManagerNode {
     }
 }
 
-/// What the membership should say: where the member was heard last, else what it registered.
+/// The addresses that the membership should hold. A registration is unverified, so it changes only the name and the other ports.
 fn new_node(member: &MemberStatus, told: Option<ManagerNode>) -> Option<ManagerNode> {
-    let newest = member.moved.clone().or(told)?;
-    (newest != member.node).then_some(newest)
+    let registered = told.filter(|it| it.raft_address == member.node.raft_address);
+    let newest = member.moved.clone().or(registered)?;
+    (newest != member.node && !member.is_move_unverified).then_some(newest)
 }
 
 async fn execute(control: Arc<Control>, step: ManagerStep, members: Vec<MemberStatus>) {
@@ -230,6 +231,8 @@ mod tests {
             matched: None,
             reachable: None,
             moved: None,
+            is_move_unverified: false,
+            wrong_address: None,
             last_error: None,
         };
         let mut keeper = Keeper::default();

@@ -38,6 +38,26 @@ pub fn of_managers(api: &Api) -> Vec<api::Alarm> {
     named(&managers, &measure::alarms(&api.measure))
 }
 
+/// Managers whose `advertise` does not lead to them.
+pub fn of_addresses(api: &Api) -> impl Iterator<Item = api::Alarm> {
+    let members = api.group.status().members.into_iter();
+    members.filter_map(|member| {
+        let wrong = member.wrong_address?;
+        let since_ms = clock::now_ms().saturating_sub(wrong.duration.as_millis() as u64);
+        let error = krakend_raft::ChangeError::WrongAddress {
+            name: member.node.name,
+            address: wrong.address,
+            error: wrong.error,
+        };
+        Some(api::Alarm {
+            kind: "wrong-address".into(),
+            message: error.to_string(),
+            since: clock::rfc3339(since_ms),
+            fleet: None,
+        })
+    })
+}
+
 /// By the managers' names, unless it is about nodes. Who is none of them is not told of.
 fn named(managers: &[Manager], said: &measure::alarm::Alarms) -> Vec<api::Alarm> {
     let mut alarms = Vec::new();

@@ -228,6 +228,7 @@ pub fn all_alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
     found.extend(alarms::of_drift(&view.state));
     found.extend(super::twins::alarms(api, view));
     found.extend(alarms::of_managers(api));
+    found.extend(alarms::of_addresses(api));
     found.extend(control::left_out_alarm(&api.group, &api.gossip, view));
     found
 }
@@ -306,6 +307,8 @@ mod tests {
                 matched: None,
                 reachable: None,
                 moved: None,
+                is_move_unverified: false,
+                wrong_address: None,
                 last_error: last_error.map(Into::into),
             };
             manager(view, &member, 0, measure::MemberFigures::default())

@@ -456,7 +456,9 @@ impl From<ChangeError> for Failure {
             ChangeError::StillThere(_) => (StatusCode::CONFLICT, "still-there"),
             ChangeError::CatchingUp { .. } => (StatusCode::CONFLICT, "catching-up"),
             ChangeError::Silent(_) => (StatusCode::CONFLICT, "silent-manager"),
-            ChangeError::Refused(_) => (StatusCode::CONFLICT, "refused"),
+            ChangeError::Refused(_) | ChangeError::WrongAddress { .. } => {
+                (StatusCode::CONFLICT, "refused")
+            }
             ChangeError::Indeterminate(_) => (StatusCode::GATEWAY_TIMEOUT, "indeterminate"),
         };
         let mut failure = Self::new(status, kind, error.to_string());

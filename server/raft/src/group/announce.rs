@@ -1,59 +1,105 @@
-//! How members that moved find each other again: each tells the others where it is, and asks where they are.
+//! How members that moved find each other again: each announces its address, and asks for those of the others.
+//!
+//! A new address is used only once the member has responded there. Otherwise a typo in `advertise` would cut a voter off, and
+//! another manager's address would get one of the two removed as replaced.
 
 use std::time::Duration;
 
 use futures::future::join_all;
+use uuid::Uuid;
 
 use super::Inner;
 use crate::{
     network::{AskError, ProbeReply, ProbeRequest},
-    types::MemberId,
+    rt,
+    types::{ManagerNode, MemberId},
 };
 
-const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Addresses that are asked at once.
 const MAX_ADDRESSES: usize = 64;
 
 impl Inner {
+    /// Returns how many members responded.
     pub(super) async fn announce(&self, addresses: &[String]) -> usize {
         let own = &self.local.node().raft_address;
-        let question = ProbeRequest {
+        let others = addresses.iter().filter(|address| *address != own);
+        let requests = others.take(MAX_ADDRESSES).map(|it| self.announce_to(it));
+        let replies = join_all(requests).await.into_iter().flatten();
+        let replies: Vec<_> = replies.filter(|it| self.is_member(it.manager_id)).collect();
+        let me = self.local.id();
+        let has_moved = self
+            .known(me)
+            .is_some_and(|it| it.node.raft_address != *own);
+        if has_moved && !replies.is_empty() {
+            let mut moved = replies.iter().flat_map(|it| &it.moved);
+            let result = if moved.any(|(id, node)| *id == me && node.raft_address == *own) {
+                Ok(())
+            } else {
+                Err("no other manager reaches it there".to_owned())
+            };
+            let checks = &self.local.address_checks;
+            checks.record(me, own, result, rt::Instant::now());
+        }
+        replies.len()
+    }
+
+    /// `None` unless a manager of this group responds.
+    async fn announce_to(&self, address: &str) -> Option<ProbeReply> {
+        let request = ProbeRequest {
             here: Some(self.local.node().clone()),
         };
-        let question = &question;
-        let ask = |address: String| async move {
-            let answer: Result<ProbeReply, AskError> = self
-                .peers
-                .ask(
-                    &address,
-                    None,
-                    question,
-                    ANSWER_WITHIN,
-                    |mut client, request| async move { client.probe(request).await },
-                )
-                .await;
-            answer.ok()
-        };
-        let others = addresses.iter().filter(|address| *address != own);
-        let asked = others.take(MAX_ADDRESSES).cloned().map(ask);
-        let answers = join_all(asked).await;
-        let ours = self.group_id();
-        let mut members = 0;
-        for answer in answers.into_iter().flatten() {
-            if answer.group_id.is_none() || answer.group_id != ours {
-                continue;
-            }
-            // Hearsay first, so that what a member says of itself goes before it.
-            for (id, node) in answer.moved {
-                if !self.local.book.all().contains_key(&id) {
-                    self.local.note_address(id, None, node);
-                }
-            }
-            let id = MemberId(answer.manager_id);
-            members += usize::from(self.is_member(answer.manager_id));
-            self.local
-                .note_address(id, Some(answer.store_id), answer.node);
+        let reply: Result<ProbeReply, AskError> = self
+            .peers
+            .ask(
+                address,
+                None,
+                &request,
+                ANNOUNCE_TIMEOUT,
+                |mut client, request| async move { client.probe(request).await },
+            )
+            .await;
+        let reply = reply.ok()?;
+        if reply.group_id.is_none() || reply.group_id != self.group_id() {
+            return None;
         }
-        members
+        // Second-hand addresses never replace one that a member has given itself.
+        for (id, node) in &reply.moved {
+            if !self.local.book.all().contains_key(id) {
+                self.local.note_address(*id, None, node.clone());
+            }
+        }
+        let (id, node) = (MemberId(reply.manager_id), reply.node.clone());
+        self.adopt_address(id, reply.store_id, node).await;
+        Some(reply)
+    }
+
+    /// Uses the address that a member advertises, if it is the known one or the member responds there.
+    pub(crate) async fn adopt_address(&self, id: MemberId, store_id: Uuid, node: ManagerNode) {
+        let member = self.known(id).filter(|it| it.store_id == store_id);
+        let Some(member) = member.filter(|_| id != self.local.id()) else {
+            return;
+        };
+        let address = &node.raft_address;
+        let result = if *address == self.local.book.raft_address(id, &member) {
+            Ok(())
+        } else {
+            self.check_address(id.0, address).await
+        };
+        let is_right = result.is_ok();
+        let checks = &self.local.address_checks;
+        checks.record(id, address, result, rt::Instant::now());
+        if is_right {
+            self.local.note_address(id, Some(store_id), node);
+        }
+    }
+
+    /// Whether this very manager responds at `address`; the error is for operators.
+    pub(super) async fn check_address(&self, id: Uuid, address: &str) -> Result<(), String> {
+        match self.probe_one(address).await {
+            Ok(reply) if reply.manager_id == id => Ok(()),
+            Ok(reply) => Err(format!("it leads to the manager {}", reply.node.name)),
+            Err(error) => Err(error.to_string()),
+        }
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     error::{ChangeError, FormError},
     network::{AskError, JoinReply, JoinRequest, ProbeReply, ProbeRequest},
     rt,
-    types::{Entry, LogId, Member, MemberId, TypeConfig, Vote},
+    types::{Entry, LogId, ManagerNode, Member, MemberId, TypeConfig, Vote},
 };
 
 const STEP_EVERY: Duration = Duration::from_millis(250);
@@ -117,6 +117,12 @@ impl Inner {
                 unheard(&missing)
             )));
         }
+        // With every peer responding, too few managers mean that this one has taken another's address for its own.
+        if (missing.is_empty() || found.len() + 1 >= expect)
+            && let Some(reason) = self.wrong_address(peers, &found, expect).await
+        {
+            return Ok(Step::Waiting(reason));
+        }
         if found.len() + 1 < expect {
             return Ok(Step::Waiting(format!(
                 "{} of {expect} managers are up{}",
@@ -124,33 +130,32 @@ impl Inner {
                 unheard(&missing)
             )));
         }
-        if let Some(reason) = self.wrong_address(peers, &found).await {
-            return Ok(Step::Waiting(reason));
-        }
         self.initiate(&seen, &found, expect).await
     }
 
     /// The group's first entry holds the advertised addresses, and a group that cannot reach them never elects a leader to correct
-    /// them. So each one that `peers` does not list is tried first.
-    async fn wrong_address(&self, peers: &[String], found: &Found) -> Option<String> {
+    /// them. So each one is tried first, unless its manager has just responded there.
+    async fn wrong_address(
+        &self,
+        peers: &[String],
+        found: &Found,
+        expect: usize,
+    ) -> Option<String> {
         let own = self.probe_reply();
-        let managers = found.values().map(|(_, it)| it).chain([&own]);
-        let unlisted = managers.filter(|it| !peers.contains(&it.node.raft_address));
-        let checks = unlisted.map(|manager| async move {
-            let (name, address) = (&manager.node.name, &manager.node.raft_address);
-            let problem = match self.probe_one(address).await {
-                Ok(reply) if reply.manager_id == manager.manager_id => return None,
-                Ok(reply) => format!("it leads to the manager {}", reply.node.name),
-                Err(error) => error.to_string(),
-            };
-            Some(format!(
-                "the manager {name} cannot be reached at {address}, which it advertises ({problem}): set its `advertise` to its name in `peers`, and restart it"
-            ))
+        // A manager need not reach itself, as behind NAT, if its address is the only one of `peers` that is left.
+        let is_own_proven = peers.contains(&own.node.raft_address) && found.len() + 1 == expect;
+        let others = found.values();
+        let others = others.filter_map(|(peer, it)| (it.node.raft_address != *peer).then_some(it));
+        let unproven = others.chain((!is_own_proven).then_some(&own));
+        let checks = unproven.map(|manager| async move {
+            let address = &manager.node.raft_address;
+            let result = self.check_address(manager.manager_id, address).await;
+            Some(wrong_address_error(&manager.node, result.err()?).to_string())
         });
         join_all(checks).await.into_iter().flatten().next()
     }
 
-    async fn probe_one(&self, address: &str) -> Result<ProbeReply, AskError> {
+    pub(super) async fn probe_one(&self, address: &str) -> Result<ProbeReply, AskError> {
         let request = ProbeRequest::default();
         let probe = self.peers.ask(
             address,
@@ -336,6 +341,14 @@ impl Inner {
             node: self.local.node().clone(),
             moved: self.local.book.all().into_iter().collect(),
         }
+    }
+}
+
+pub(super) fn wrong_address_error(node: &ManagerNode, error: String) -> ChangeError {
+    ChangeError::WrongAddress {
+        name: node.name.clone(),
+        address: node.raft_address.clone(),
+        error,
     }
 }
 

@@ -268,6 +268,9 @@ impl Inner {
     /// Lets a manager with the group's certificate in, as learner. The leader promotes it when it has been stable.
     pub(crate) async fn handle_join(&self, request: JoinRequest) -> JoinReply {
         let id = MemberId(request.manager_id);
+        if let Err(error) = self.check_address(id.0, &request.node.raft_address).await {
+            return JoinReply::Failed(super::form::wrong_address_error(&request.node, error));
+        }
         let add = MembershipChange::AddLearner {
             id,
             store_id: request.store_id,

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Inner;
 use crate::{
-    network::{AskError, ObserveReply, SeenMember},
+    network::{AskError, ObserveReply, SeenMember, WrongAddress},
     rt,
     types::{ManagerNode, MemberId},
 };
@@ -65,6 +65,10 @@ pub struct MemberStatus {
     pub reachable: Option<bool>,
     /// Where it says that it is, when that is elsewhere than `node` says.
     pub moved: Option<ManagerNode>,
+    /// Whether `moved` is this manager's own address, at which no other has reached it yet.
+    pub is_move_unverified: bool,
+    /// An address that it advertises, and that is not used.
+    pub wrong_address: Option<WrongAddress>,
     /// Why it did not answer this manager's newest call, if that was within 15 s.
     pub last_error: Option<String>,
 }
@@ -77,6 +81,7 @@ impl Inner {
         let patience = Duration::from_millis(self.timers.heartbeat_ms) * MISSED;
         let membership = metrics.membership_config.membership();
         let voters: Vec<MemberId> = membership.voter_ids().collect();
+        let checks = &self.local.address_checks;
         let member = |(id, member): (&MemberId, &crate::types::Member)| {
             let me = *id == metrics.id;
             let replicated = metrics.replication.as_ref().and_then(|it| it.get(id));
@@ -101,6 +106,11 @@ impl Inner {
                 } else {
                     self.local.book.moved(*id, member)
                 },
+                is_move_unverified: me
+                    && self.local.node().raft_address != member.node.raft_address
+                    && membership.nodes().count() > 1
+                    && !checks.has_passed(*id),
+                wrong_address: checks.failure(*id, rt::Instant::now()),
                 last_error: self.local.unanswered.reason(*id, rt::Instant::now()),
             }
         };

@@ -13,8 +13,9 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::{
-    AddressBook, Clock, Clocks, PROTOCOL, clocks::Asked, freshness::Freshness, low_disks::LowDisks,
-    refusals::Refusals, release, secrets::Secrets, unanswered::Unanswered,
+    AddressBook, Clock, Clocks, PROTOCOL, address_checks::AddressChecks, clocks::Asked,
+    freshness::Freshness, low_disks::LowDisks, refusals::Refusals, release, secrets::Secrets,
+    unanswered::Unanswered,
 };
 use crate::{
     rt::{self, Instant},
@@ -52,6 +53,7 @@ pub(crate) struct Local {
     pub(crate) low_disks: LowDisks,
     pub(super) refusals: Refusals,
     pub(crate) unanswered: Unanswered,
+    pub(crate) address_checks: AddressChecks,
 }
 
 /// The feature level that a manager supports, as it said with its last call and with its last answer. The lower one counts:
@@ -92,6 +94,7 @@ impl Local {
             low_disks: LowDisks::default(),
             refusals: Refusals::default(),
             unanswered: Unanswered::default(),
+            address_checks: AddressChecks::default(),
         }
     }
 
@@ -239,18 +242,14 @@ impl Local {
         Ok(from)
     }
 
-    /// A member that moved says where it is. Believed when it names this group and its own data directory.
-    pub(crate) fn note_moved(&self, handshake: Option<&Handshake>, node: ManagerNode) {
+    /// The id and the data directory that a caller names, if it names this group too.
+    pub(crate) fn caller_in_group(&self, handshake: &Handshake) -> Option<(MemberId, Uuid)> {
         let uuid = |bytes: &[u8]| Uuid::from_slice(bytes).ok();
-        let Some(handshake) = handshake else { return };
-        let (group, from) = (uuid(&handshake.group_id), uuid(&handshake.from_id));
-        if group.is_none() || group != self.identity().group_id {
-            return;
+        if uuid(&handshake.group_id)? != self.identity().group_id? {
+            return None;
         }
-        let store = uuid(&handshake.from_store);
-        if let (Some(from), Some(store)) = (from, store) {
-            self.note_address(MemberId(from), Some(store), node);
-        }
+        let id = MemberId(uuid(&handshake.from_id)?);
+        Some((id, uuid(&handshake.from_store)?))
     }
 
     /// Where to dial `member`, for a connection that outlives changes of its address. Raft keeps its connections when the

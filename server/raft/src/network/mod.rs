@@ -1,5 +1,6 @@
 //! Managers among themselves: 7001/tcp.
 
+mod address_checks;
 mod book;
 mod channel;
 mod client;
@@ -17,6 +18,7 @@ mod secrets;
 mod server;
 mod unanswered;
 
+pub use address_checks::WrongAddress;
 pub use server::{PeerService, PeerVerify};
 
 pub(crate) use book::AddressBook;

@@ -320,9 +320,10 @@ impl ManagerPeer for PeerService {
 
     async fn probe(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let question: ProbeRequest = self.open_stranger(&request)?;
-        if let Some(here) = question.here {
-            let handshake = request.get_ref().handshake.as_ref();
-            self.inner.local.note_moved(handshake, here);
+        let handshake = request.get_ref().handshake.as_ref();
+        let caller = handshake.and_then(|it| self.inner.local.caller_in_group(it));
+        if let (Some(node), Some((id, store_id))) = (question.here, caller) {
+            self.inner.adopt_address(id, store_id, node).await;
         }
         self.reply(&self.inner.probe_reply())
     }

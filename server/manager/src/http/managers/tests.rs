@@ -10,6 +10,8 @@ fn member(id: u128, matched: u64, reachable: Option<bool>) -> MemberStatus {
         matched: reachable.map(|_| matched),
         reachable,
         moved: None,
+        is_move_unverified: false,
+        wrong_address: None,
         last_error: None,
     }
 }

@@ -1,0 +1,97 @@
+//! The results of dialling members at the new addresses that they advertise.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use crate::{rt::Instant, types::MemberId};
+
+/// A name may take this long to resolve to a manager that has just started.
+const GRACE: Duration = Duration::from_secs(3);
+/// A member repeats a new address every second. After this long it has stopped, or was corrected.
+const EXPIRY: Duration = Duration::from_secs(5);
+
+/// An advertised address at which a member was not found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WrongAddress {
+    pub address: String,
+    pub error: String,
+    /// For how long it has failed.
+    pub duration: Duration,
+}
+
+/// The latest check of each member.
+#[derive(Debug, Default)]
+pub(crate) struct AddressChecks(Mutex<BTreeMap<MemberId, Check>>);
+
+#[derive(Debug)]
+struct Check {
+    address: String,
+    result: Result<(), String>,
+    first: Instant,
+    last: Instant,
+}
+
+impl AddressChecks {
+    pub(crate) fn record(
+        &self,
+        id: MemberId,
+        address: &str,
+        result: Result<(), String>,
+        now: Instant,
+    ) {
+        let mut checks = self.lock();
+        checks.retain(|_, it| now.saturating_duration_since(it.last) <= EXPIRY);
+        let same = checks.get(&id);
+        let same = same.filter(|it| it.address == address && it.result.is_ok() == result.is_ok());
+        let check = Check {
+            address: address.to_owned(),
+            result,
+            first: same.map_or(now, |it| it.first),
+            last: now,
+        };
+        checks.insert(id, check);
+    }
+
+    pub(crate) fn has_passed(&self, id: MemberId) -> bool {
+        self.lock().get(&id).is_some_and(|it| it.result.is_ok())
+    }
+
+    pub(crate) fn failure(&self, id: MemberId, now: Instant) -> Option<WrongAddress> {
+        let checks = self.lock();
+        let check = checks.get(&id)?;
+        let is_current = now.saturating_duration_since(check.last) <= EXPIRY;
+        let failure = WrongAddress {
+            address: check.address.clone(),
+            error: check.result.clone().err()?,
+            duration: now.saturating_duration_since(check.first),
+        };
+        (is_current && check.last.saturating_duration_since(check.first) >= GRACE)
+            .then_some(failure)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Check>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_counts_once_it_repeats_and_until_it_passes_or_expires() {
+        let (checks, id, start) = (AddressChecks::default(), MemberId::from(2), Instant::now());
+        checks.record(id, "a:1", Err("refused".into()), start);
+        let later = start + GRACE;
+        assert_eq!(checks.failure(id, later), None);
+        checks.record(id, "a:1", Err("refused".into()), later);
+        assert_eq!(checks.failure(id, later).map(|it| it.duration), Some(GRACE));
+        assert_eq!(checks.failure(id, later + 2 * EXPIRY), None);
+        assert!(!checks.has_passed(id));
+        checks.record(id, "b:1", Ok(()), later);
+        assert!(checks.has_passed(id) && checks.failure(id, later).is_none());
+    }
+}
