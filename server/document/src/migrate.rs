@@ -87,19 +87,22 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
 
 /// A settings file may have a `version` too, but lacks the sections, or has its namespaces where no configuration does.
 fn is_configuration(document: &Value) -> bool {
-    fn has_stray_name(value: &Value, is_extra_config: bool) -> bool {
+    fn has_long_name(value: &Value) -> bool {
         match value {
-            Value::Array(items) => items.iter().any(|it| has_stray_name(it, false)),
-            Value::Object(_) if is_extra_config => false,
+            Value::Array(items) => items.iter().any(has_long_name),
             Value::Object(members) => members.iter().any(|(key, member)| {
-                ALIASES.iter().any(|alias| alias.1 == key)
-                    || has_stray_name(member, key.eq_ignore_ascii_case("extra_config"))
+                ALIASES.iter().any(|alias| alias.1 == key) || has_long_name(member)
             }),
             _ => false,
         }
     }
-    let has = |key: &str| member(document, key).is_some();
-    has("version") && SECTIONS.into_iter().any(has) && !has_stray_name(document, false)
+    // The parts that a translation does not visit.
+    let mut rest = document.clone();
+    for_each_extra_config(&mut rest, &mut |_, extra| extra.clear());
+    let is_release = |it: &Value| it.as_str().is_some_and(|it| it.contains('.'));
+    member(document, "version").is_some_and(|it| !is_release(it))
+        && SECTIONS.iter().any(|it| member(document, it).is_some())
+        && !has_long_name(&rest)
 }
 
 /// Only JSON is rewritten as a whole: YAML and TOML would lose their comments.
@@ -320,6 +323,16 @@ mod tests {
             (
                 format!(r#"{{"version": 3, "auth": {{"{LONG}": {{}}}}}}"#),
                 r#"{"version": 3, "auth": {"modifier/lua-backend": {}}}"#,
+            ),
+            (
+                format!(
+                    r#"{{"version": 3, "endpoints": {{"a": [{{"extra_config": {{"{LONG}": {{}}}}}}]}}}}"#
+                ),
+                r#"{"version": 4, "endpoints": {"a": [{"extra_config": {"modifier/lua-backend": {}}}]}}"#,
+            ),
+            (
+                r#"{"version": "1.0", "endpoints": []}"#.to_owned(),
+                r#"{"version": "1.0", "endpoints": []}"#,
             ),
             (
                 r#"{"name": "orders", "version": 3}"#.to_owned(),
