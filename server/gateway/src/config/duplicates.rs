@@ -47,6 +47,8 @@ enum Role {
     ExtraConfig,
     Proxy,
     Flatmap,
+    /// `tls` or `security/http`, in which only some options keep clients out.
+    ClientRules,
     /// A protecting namespace, or a restricting option at any depth in it.
     Protection,
     /// The same for a JSON schema, in which `false` and `0` restrict too.
@@ -61,6 +63,8 @@ impl Role {
         match self {
             _ if is_comment(name) => Role::Other,
             Role::Root | Role::Endpoint | Role::Backend if is("extra_config") => Role::ExtraConfig,
+            Role::Root if is("tls") => Role::ClientRules,
+            Role::ClientRules if is("enable_mtls") || is("allowed_hosts") => Role::Protection,
             Role::Root if is("endpoints") => Role::Endpoints,
             Role::Endpoints => Role::Endpoint,
             Role::Endpoint if is("backend") => Role::Backends,
@@ -69,6 +73,7 @@ impl Role {
             Role::Backend if is("deny") => Role::Deny,
             Role::ExtraConfig => match short_namespace(name) {
                 "proxy" => Role::Proxy,
+                "security/http" => Role::ClientRules,
                 "validation/json-schema" => Role::Schema,
                 short if is_protection(short) => Role::Protection,
                 _ => Role::Other,
@@ -151,7 +156,7 @@ fn report(walk: &mut Walk, parent: Role, pointer: &str, duplicate: &Duplicate<'_
     // A node applies environment overrides by appending root members: scalars, or a section with one value changed.
     let is_root = parent == Role::Root;
     let comparison = Comparison {
-        allows_changed_values: is_root && role == Role::ExtraConfig,
+        allows_changed_values: is_root && matches!(role, Role::ExtraConfig | Role::ClientRules),
     };
     let mut overwritten = duplicate.overwritten.iter();
     let lost =
@@ -191,7 +196,12 @@ impl Comparison {
         let is_lost = match role {
             Role::Other => false,
             Role::Endpoints | Role::Backends => return self.lost_in_list(role, earlier, winner),
-            Role::Root | Role::Endpoint | Role::Backend | Role::ExtraConfig | Role::Proxy => {
+            Role::Root
+            | Role::Endpoint
+            | Role::Backend
+            | Role::ExtraConfig
+            | Role::Proxy
+            | Role::ClientRules => {
                 return self.lost_in_members(role, earlier, winner);
             }
             Role::Allow => {

@@ -103,6 +103,22 @@ fn a_duplicate_that_overwrites_a_protection_drops_it() {
             "security/bot-detector",
         ),
         (document(&endpoints, "", ""), "auth/validator"),
+        (
+            document(
+                &(extra(r#""security/http": {"allowed_hosts": ["a"]}"#) + &extra("")),
+                "",
+                "",
+            ),
+            "allowed_hosts",
+        ),
+        (
+            document(
+                r#", "tls": {"enable_mtls": true}, "tls": {"disabled": true}"#,
+                "",
+                "",
+            ),
+            "enable_mtls",
+        ),
     ] {
         assert_dropped(&text, &format!("the earlier {lost:?}"));
     }
