@@ -323,6 +323,24 @@ fn a_settings_file_is_missed_however_it_is_reached() {
 }
 
 #[test]
+fn a_template_that_looks_for_settings_and_finds_none_at_all_has_a_gap() {
+    let layout = Layout {
+        main: "krakend.tmpl".into(),
+        ..Layout::default()
+    };
+    let sources = StoredSources([].into());
+    for main in [
+        r#"{{ if hasKey . "a" }}{{ end }}"#,
+        "{{ range . }}{{ end }}",
+    ] {
+        let flexible = Flexible::load(&layout, main, &sources).expect(main);
+        let options = krakend_template::RenderOptions::default();
+        let rendered = flexible.render(&sources, &mut |_| unreachable!(), &options);
+        assert_eq!(rendered.expect(main).gaps.len(), 1, "{main}");
+    }
+}
+
+#[test]
 fn a_secret_is_no_default_and_an_example_stays_in_the_preview() {
     let main =
         r#"{"p": "{{ (env "DB_PASS" | mustFromJson).password }}", "k": "{{ env "ROLES_KEY" }}"}"#;

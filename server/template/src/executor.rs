@@ -201,6 +201,9 @@ impl<'a> Executor<'a> {
         let outer_variables = self.variables.len();
         let collection = self.evaluate_pipeline(&branch.pipe, dot)?;
         self.context.line = branch.pos.line;
+        if self.is_empty_settings(&collection) {
+            self.context.record_missing_settings("*");
+        }
         let loop_variables = self.variables.len();
         let mut has_run = false;
         for (key, item) in self.iterate(&collection, branch.pipe.decl.len())? {
@@ -349,10 +352,19 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// The same for the functions that look keys up. A computed key may be absent on purpose, so only literal ones count.
+    fn is_empty_settings(&self, value: &Value) -> bool {
+        matches!((value, &self.settings), (Value::Map(map), Value::Map(settings))
+            if map.entries.borrow().is_empty() && Rc::ptr_eq(map, settings))
+    }
+
+    /// Like [`Self::note_missing_settings`], for the functions that look keys up. A computed key may be absent on purpose, so only literal ones count.
     fn note_missing_lookup(&mut self, function: &str, operands: &[Expr], values: &[Value]) {
         let (map, keys) = match function {
             "index" | "get" => (values.first(), operands.get(1..)),
+            // One file may be optional, but without any the directory was probably not found.
+            "hasKey" if values.first().is_some_and(|it| self.is_empty_settings(it)) => {
+                (values.first(), operands.get(1..))
+            }
             "dig" => (
                 values.last(),
                 operands.get(..values.len().saturating_sub(2)),
