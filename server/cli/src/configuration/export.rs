@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use krakend_bundle::{KEY, Manifest, inside};
+use krakend_document::Format;
 use krakend_log::tell;
 use serde_json::Value;
 
@@ -19,6 +20,11 @@ pub async fn run(
     number: Option<u64>,
     (file, dir): (Option<&Path>, Option<&Path>),
 ) -> anyhow::Result<()> {
+    // JSON is valid YAML, but no valid TOML.
+    ensure!(
+        file.is_none_or(|it| Format::of_path(it) != Format::Toml),
+        "versions are exported as JSON, which cannot be read as TOML: name a .json file"
+    );
     // A publication's parent is the newest version, also where the edit starts from an older, serving one.
     let parent = number_or_newest(client, fleet, number).await?;
     let number = number_or_serving(client, fleet, number).await?;

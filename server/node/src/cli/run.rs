@@ -88,6 +88,13 @@ pub async fn run(arguments: Arguments) -> ExitCode {
         LogFormat::Text,
         if arguments.debug > 0 { "debug" } else { "info" },
     );
+    for name in ["KRAKEND_NODE_LISTEN", "KRAKEND_NODE_API_LISTEN"] {
+        if std::env::var_os(name).is_some() {
+            tracing::warn!(
+                "{name} is ignored without KRAKEND_NODE_SEED; KRAKEND_LISTEN_IP and KRAKEND_PORT set the gateway's address"
+            );
+        }
+    }
     let source = Source {
         path,
         file: &file,
