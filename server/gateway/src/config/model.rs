@@ -22,6 +22,8 @@ pub struct ServiceConfig {
     pub listen_ip: Option<IpAddr>,
     /// Longest time a client may take to send a request's head; `None` for no limit.
     pub read_header_timeout: Option<Duration>,
+    /// Longest time from a request's head to the end of its response; `None` for no limit.
+    pub write_timeout: Option<Duration>,
     /// Longest time a graceful stop may take (`max_shutdown_wait_time`); `None` when the document does not say.
     pub max_shutdown_wait: Option<Duration>,
     /// Whether clients come over TLS.

@@ -72,6 +72,7 @@ pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
         port: read_port(walk, &root),
         listen_ip: read_listen_ip(walk, &root),
         read_header_timeout: walk.duration(&root, "read_header_timeout"),
+        write_timeout: walk.duration(&root, "write_timeout"),
         max_shutdown_wait: walk.duration(&root, "max_shutdown_wait_time"),
         is_secure,
         transport: transport::read(walk, &root),

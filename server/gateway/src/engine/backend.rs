@@ -149,8 +149,10 @@ impl<'t> CallRecorder<'t> {
         }
     }
 
-    fn finish<T>(mut self, result: &Result<T, CallError>) {
+    fn finish(mut self, result: &Result<Answer, CallError>) {
         self.outcome = match result {
+            // `return_error_details` turns a failure into an incomplete response.
+            Ok(answer) if !answer.is_complete => Outcome::Error,
             Ok(_) => Outcome::Answered,
             Err(CallError::Timeout) => Outcome::Timeout,
             // The client's fault, not the backend's.

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -84,6 +84,13 @@ impl Body {
         self
     }
 
+    /// Counts the request as failed if the server cuts it off after this time.
+    pub(crate) fn set_write_timeout(&mut self, timeout: Option<Duration>) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.write_timeout = timeout.filter(|it| !it.is_zero());
+        }
+    }
+
     /// One of an answer that is in no statistics.
     pub(crate) fn uncounted(mut self) -> Self {
         self.is_counted = true;
@@ -152,6 +159,7 @@ impl hyper::body::Body for Body {
 pub(crate) struct Recorder {
     series: Arc<EndpointSeries>,
     started: Instant,
+    write_timeout: Option<Duration>,
     status: u16,
     bytes_sent: u64,
 }
@@ -164,6 +172,7 @@ impl Recorder {
         Recorder {
             series,
             started,
+            write_timeout: None,
             status: Self::CLIENT_CLOSED_REQUEST,
             bytes_sent: 0,
         }
@@ -177,8 +186,11 @@ impl Recorder {
 
 impl Drop for Recorder {
     fn drop(&mut self) {
-        self.series
-            .record(self.status, self.started.elapsed(), self.bytes_sent);
+        let latency = self.started.elapsed();
+        if self.write_timeout.is_some_and(|it| latency >= it) {
+            self.status = http::StatusCode::GATEWAY_TIMEOUT.as_u16();
+        }
+        self.series.record(self.status, latency, self.bytes_sent);
     }
 }
 

@@ -192,7 +192,7 @@ impl Gateway {
             }
             None => render::refusal(StatusCode::BAD_REQUEST, "400 Bad Request"),
         };
-        match response.body().is_counted() {
+        let mut response = match response.body().is_counted() {
             true => response,
             // Nobody looked for a route. A browser that asks whether it may counts where it wants to go.
             false => {
@@ -205,7 +205,10 @@ impl Gateway {
                 let series = self.statistics.endpoint(&endpoint, method);
                 counted(response, Recorder::new(series, started))
             }
-        }
+        };
+        let write_timeout = self.config.write_timeout;
+        response.body_mut().set_write_timeout(write_timeout);
+        response
     }
 }
 

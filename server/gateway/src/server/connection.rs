@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use http::header::{COOKIE, HOST, HeaderValue};
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use hyper::body::Body as _;
 use hyper::rt::Executor;
 use hyper::server::conn::http2;
@@ -24,6 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use super::activity::{Activity, BusyBody};
 use super::session::Session;
 use super::{Handler, Incoming, Port, Stage};
+use crate::statistics::NO_ROUTE;
 
 /// What Go's HTTP/2 allows.
 const MAX_STREAMS: u32 = 250;
@@ -67,6 +68,15 @@ impl<H: Handler> Client<H> {
             ));
         }
         Ok(self.handler.handle(request, self.peer).await)
+    }
+
+    /// The configuration sets this limit, so rollouts must see its rejections. Other malformed requests are not counted.
+    pub(super) fn record_oversized_head(&self, head: &[u8]) {
+        let method = head.split(|byte| *byte == b' ').next().unwrap_or_default();
+        let method = str::from_utf8(method).unwrap_or_default();
+        let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.as_u16();
+        let statistics = self.handler.statistics();
+        statistics.record_request(NO_ROUTE, method, status, Duration::ZERO, 0);
     }
 
     /// Whoever came in without a certificate gets nothing once the port asks for one.

@@ -92,7 +92,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             let head = match head {
                 None => return Ok(()),
                 Some(Ok(head)) => head,
-                Some(Err(flaw)) => return self.refuse(flaw).await,
+                Some(Err(flaw)) => {
+                    if flaw == Flaw::TooLarge {
+                        client.record_oversized_head(&self.read);
+                    }
+                    return self.refuse(flaw).await;
+                }
             };
             let _busy = self.activity.begin();
             if !self.answer(client, head).await? {

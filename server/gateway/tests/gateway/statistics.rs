@@ -104,3 +104,23 @@ async fn requests_for_what_only_an_earlier_configuration_had_are_counted_under_i
     ];
     assert_eq!(rows, wanted);
 }
+
+#[tokio::test]
+async fn failures_that_no_status_of_an_endpoint_shows_are_counted() {
+    let backend = Backend::start().await;
+    let gateway = Gateway::unconfigured();
+    let members = r#""write_timeout": "1ns", "endpoints": [{"endpoint": "/a", "backend": [
+        {"url_pattern": "/fails", "extra_config": {"backend/http": {"return_error_details": "b"}}}]}]"#;
+    gateway.apply_members(&backend, members);
+    let limits = serde_json::json!({"max_header_bytes": 8192});
+    let port = krakend_gateway::Port::load(limits.as_object().unwrap());
+    gateway.server.set_port(port.unwrap());
+    gateway.get("/a").await;
+    let oversized = Request::get(gateway.url("/a")).header("cookie", "a".repeat(20_000));
+    send(&client(), oversized).await;
+    let interval = gateway.statistics.take_interval();
+    let statuses = interval.endpoints.iter().map(|it| it.status.clone());
+    let statuses: Vec<_> = statuses.collect();
+    assert_eq!(statuses, [[(431, 1)].into(), [(504, 1)].into()]);
+    assert_eq!(interval.backends[0].errors, 1);
+}

@@ -98,7 +98,7 @@ impl Ledger {
         buckets.push((f64::INFINITY, calls.saturating_sub(below)));
         let new = BackendCalls {
             names: names(&labels),
-            error: is_true(&labels, "error") || is_true(&labels, "canceled"),
+            error: has_failed(&labels),
             calls,
             latency: Spread::of_buckets(&buckets, now.sum - before.sum),
         };
@@ -115,9 +115,16 @@ fn names(labels: &[Label]) -> Vec<String> {
     )
 }
 
-/// Who was cancelled has no answer either.
-fn is_true(labels: &[Label], name: &str) -> bool {
-    value(labels, name) == "true"
+/// A cancelled call has no response either, and `return_error_details` turns a failure into an incomplete one.
+fn has_failed(labels: &[Label]) -> bool {
+    let signs = [
+        ("error", "true"),
+        ("canceled", "true"),
+        ("complete", "false"),
+    ];
+    signs
+        .iter()
+        .any(|(name, sign)| value(labels, name) == *sign)
 }
 
 fn value<'a>(labels: &'a [Label], name: &str) -> &'a str {
@@ -177,5 +184,14 @@ mod tests {
         let second = ledger.read(&answer([7, 1, 1], 12.022));
         assert_eq!(second[0].calls, 6);
         assert_eq!(ledger.read(b"\x05not protobuf"), []);
+    }
+
+    #[test]
+    fn an_incomplete_call_has_failed() {
+        let label = |value: &str| Label {
+            name: "complete".into(),
+            value: value.into(),
+        };
+        assert!(has_failed(&[label("false")]) && !has_failed(&[label("true")]));
     }
 }

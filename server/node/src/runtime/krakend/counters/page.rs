@@ -70,8 +70,8 @@ impl Ledger {
 fn split_label(label: &str) -> Option<(&str, bool)> {
     let (rest, error) = label.rsplit_once(".error.")?;
     let (name, complete) = rest.rsplit_once(".complete.")?;
-    complete.parse::<bool>().ok()?;
-    Some((name, error.parse().ok()?))
+    let is_complete: bool = complete.parse().ok()?;
+    Some((name, error.parse().ok()? || !is_complete))
 }
 
 fn read_spread(stats: &Map<String, Value>, label: &str) -> Option<Spread> {
