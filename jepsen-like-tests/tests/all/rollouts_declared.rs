@@ -147,7 +147,7 @@ async fn a_real_prometheus_decides_by_the_bound() -> Result<()> {
         &[],
         &dir.join("prometheus.log"),
     )?;
-    let query = r#"sum(rate(none{node=~"${new_nodes}"}[${window}]))or(vector(${version}))"#;
+    let query = r#"sum(rate(none{node=~"${new_nodes}"}[1m]))or(vector(${version}))"#;
     let set =
         format!("fleets check set number --prometheus http://{address} --query {query} --max 2");
     staged.run(&set, 0).await?;

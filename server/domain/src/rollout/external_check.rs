@@ -66,8 +66,9 @@ pub struct CheckResult {
     /// The value or the error, for people.
     pub text: String,
     pub asked_ms: Millis,
-    /// How many results in a row had this outcome.
-    pub repeats: u32,
+    /// The failures since it last passed, and the missing results.
+    failures: u32,
+    missing: u32,
 }
 
 impl CheckResult {
@@ -77,12 +78,18 @@ impl CheckResult {
         text: String,
         asked_ms: Millis,
     ) -> Self {
-        let same = previous.filter(|it| it.outcome == outcome);
+        let (failures, missing) = previous.map_or((0, 0), |it| (it.failures, it.missing));
+        let (failures, missing) = match outcome {
+            CheckOutcome::Passed => (0, 0),
+            CheckOutcome::Failed => (failures.saturating_add(1), missing),
+            CheckOutcome::Unreachable => (failures, missing.saturating_add(1)),
+        };
         Self {
             outcome,
             text,
             asked_ms,
-            repeats: same.map_or(1, |it| it.repeats.saturating_add(1)),
+            failures,
+            missing,
         }
     }
 }
@@ -111,15 +118,15 @@ pub(super) fn check_status(
             return CheckStatus::Pending;
         };
         let (name, text) = (name.clone(), result.text.clone());
-        let reason = match result.outcome {
+        let (reason, repeats) = match result.outcome {
             CheckOutcome::Passed if result.asked_ms >= window_end_ms => return CheckStatus::Passed,
             CheckOutcome::Passed => return CheckStatus::Passing,
-            CheckOutcome::Failed => Reason::CheckFailed { name, text },
-            CheckOutcome::Unreachable => Reason::CheckUnreachable { name, text },
+            CheckOutcome::Failed => (Reason::CheckFailed { name, text }, result.failures),
+            CheckOutcome::Unreachable => (Reason::CheckUnreachable { name, text }, result.missing),
         };
         if rollout.accepted.iter().any(|it| it.is_like(&reason)) {
             CheckStatus::Passed
-        } else if result.repeats < REPEATS_THAT_COUNT {
+        } else if repeats < REPEATS_THAT_COUNT {
             CheckStatus::Pending
         } else if result.outcome == CheckOutcome::Failed {
             CheckStatus::Failed(reason)

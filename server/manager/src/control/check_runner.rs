@@ -61,8 +61,10 @@ impl CheckRunner {
                 now >= last.asked_ms + interval_ms
                     || (last.asked_ms < window_end_ms && now >= window_end_ms)
             });
-            if is_due && self.in_flight.insert(name.clone()) {
-                let context = CheckContext::of(name, rollout, now);
+            let context = is_due.then(|| CheckContext::of(name, rollout, now));
+            if let Some(context) = context.filter(|it| !external_check::is_premature(check, it))
+                && self.in_flight.insert(name.clone())
+            {
                 let (name, check) = (name.clone(), check.clone());
                 self.requests.spawn(async move {
                     let (outcome, text) = external_check::ask(&check, &context).await;

@@ -69,6 +69,14 @@ impl CheckContext {
     }
 }
 
+/// Whether it is too early to ask this check.
+pub fn is_premature(check: &ExternalCheck, context: &CheckContext) -> bool {
+    match &check.kind {
+        CheckKind::Prometheus { query, .. } => prometheus::is_premature(query, context),
+        CheckKind::Webhook => false,
+    }
+}
+
 /// The outcome, and its value or cause for people.
 pub async fn ask(check: &ExternalCheck, context: &CheckContext) -> (CheckOutcome, String) {
     let (outcome, mut text) = match tokio::time::timeout(TIMEOUT, send(check, context)).await {

@@ -9,15 +9,17 @@ use super::CheckContext;
 /// `rate()` needs two scrapes, which are usually 15 or 30 seconds apart.
 const MIN_WINDOW_S: u64 = 60;
 
+/// Whether `${window}` would reach back before the switch, and so judge the previous version.
+pub(super) fn is_premature(query: &str, context: &CheckContext) -> bool {
+    query.contains("${window}") && context.window_s < MIN_WINDOW_S
+}
+
 /// The query with the values of its placeholders.
 pub(super) fn fill(query: &str, context: &CheckContext) -> String {
     let values = [
         ("${fleet}", context.fleet.clone()),
         ("${version}", context.version.to_string()),
-        (
-            "${window}",
-            format!("{}s", context.window_s.max(MIN_WINDOW_S)),
-        ),
+        ("${window}", format!("{}s", context.window_s)),
         ("${new_nodes}", alternatives(&context.new_nodes)),
         ("${old_nodes}", alternatives(&context.old_nodes)),
     ];
@@ -83,17 +85,15 @@ pub(super) fn evaluate(
         );
     };
     let lowest = values.iter().copied().fold(highest, f64::min);
+    // Seven digits are enough for people.
+    let (high, low) = (highest as f32, lowest as f32);
     match (min, max) {
-        (_, Some(max)) if highest > max => {
-            (CheckOutcome::Failed, format!("{highest} is above {max}"))
-        }
-        (Some(min), _) if lowest < min => {
-            (CheckOutcome::Failed, format!("{lowest} is below {min}"))
-        }
-        (_, Some(max)) => (CheckOutcome::Passed, format!("{highest} is at most {max}")),
+        (_, Some(max)) if highest > max => (CheckOutcome::Failed, format!("{high} is above {max}")),
+        (Some(min), _) if lowest < min => (CheckOutcome::Failed, format!("{low} is below {min}")),
+        (_, Some(max)) => (CheckOutcome::Passed, format!("{high} is at most {max}")),
         (_, None) => (
             CheckOutcome::Passed,
-            format!("{lowest} is at least {}", min.unwrap_or(lowest)),
+            format!("{low} is at least {}", min.unwrap_or(lowest)),
         ),
     }
 }
@@ -126,11 +126,23 @@ mod tests {
     fn a_node_s_name_stays_a_name_in_a_query() {
         let context = CheckContext {
             new_nodes: vec!["gw-1".into(), "a.\"}".into()],
+            window_s: 60,
             ..CheckContext::default()
         };
         assert_eq!(
             fill(r#"up{node=~"${new_nodes}"}[${window}]"#, &context),
             r#"up{node=~"gw-1|a\\x{2e}\\x{22}\\x{7d}"}[60s]"#
         );
+    }
+
+    #[test]
+    fn a_range_since_the_switch_waits_until_it_is_long_enough() {
+        let after = |window_s| CheckContext {
+            window_s,
+            ..CheckContext::default()
+        };
+        assert!(is_premature("rate(a[${window}])", &after(59)));
+        assert!(!is_premature("rate(a[${window}])", &after(60)));
+        assert!(!is_premature("up", &after(0)));
     }
 }
