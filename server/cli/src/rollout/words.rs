@@ -95,11 +95,15 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     let mut offers: Vec<_> = offers.collect();
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
         offers.insert(0, "publish a corrected version".into());
-        let expect = rollout.reason.as_ref().and_then(|it| it.expect.as_deref());
-        if let Some(expect) = expect.filter(|_| can(Action::Retry)) {
-            let (retry, expect) = (command("retry --accept", rollout), quoted(expect));
+        // A finding about a backend has no declaration, but can be accepted.
+        let reason = rollout.reason.as_ref().filter(|_| can(Action::Retry));
+        if let Some(reason) = reason.filter(|it| it.expect.is_some() || it.kind == "errors") {
+            let retry = command("retry --accept", rollout);
+            let declaration = reason.expect.as_deref().map(quoted);
+            let declaration = declaration.map(|it| format!(" or publish with --expect {it}"));
+            let declaration = declaration.unwrap_or_default();
             offers.push(format!(
-                "if the finding is intended, use {retry} or publish with --expect {expect}"
+                "if the finding is intended, use {retry}{declaration}"
             ));
         }
     }

@@ -58,6 +58,8 @@ pub(super) struct NodeObservation {
     pub expects_traffic: bool,
     pub covered_ms: u64,
     pub requests: u64,
+    /// The end of the covered time in which it has had no request.
+    pub idle_ms: u64,
     pub crashes: u64,
     pub first_memory_bytes: u64,
     pub memory_bytes: u64,
@@ -170,7 +172,13 @@ impl Evidence {
         }
         node.covered_ms += header.covered_ms;
         node.memory_bytes = header.memory_bytes;
-        node.requests += total_requests(counted);
+        let requests = total_requests(counted);
+        node.requests += requests;
+        node.idle_ms = if requests == 0 {
+            node.idle_ms + header.covered_ms
+        } else {
+            0
+        };
         let mut tally = Tally {
             all: counted.clone(),
             warm: Packed::default(),
@@ -249,6 +257,7 @@ impl NodeObservation {
             expects_traffic: false,
             covered_ms: 0,
             requests: 0,
+            idle_ms: 0,
             crashes: 0,
             first_memory_bytes: 0,
             memory_bytes: 0,

@@ -1,6 +1,6 @@
 //! The second baseline: how the switched nodes served before their switch.
 //!
-//! Only time in which the fleet served the version that the rollout replaces counts. Otherwise a failed attempt would excuse the next.
+//! The time of a failed attempt never counts, because it would excuse the next.
 //! Whole minutes come from the state, and parts of minutes from the leader's memory.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,8 @@ const ENOUGH_REQUESTS: u64 = 1_000;
 const MAX_MINUTES: u64 = 60;
 /// Nodes have followed an order after this time.
 const SETTLE_MS: u64 = 2_000;
+/// A shorter past may hold no whole sample.
+const MIN_OWN_PAST_MS: u64 = 25_000;
 /// How many nodes of its zone are asked for the past that a new node lacks.
 const MAX_STAND_INS: usize = 5;
 /// Each batch reads the nodes of the earlier ones again. Beyond this many, the past of the old nodes stays unknown.
@@ -91,12 +93,15 @@ impl History {
         let Some(until_ms) = added.iter().map(|it| it.1).min() else {
             return;
         };
-        let mut minutes = reader.minutes(until_ms);
+        // Other nodes may have had the change since the rollout began, so a borrowed past ends there.
+        let ends = [until_ms, reader.rollout.started_ms];
+        let [mut minutes, mut borrowed_minutes] = ends.map(|it| reader.minutes(it));
         // Nodes differ, so each must weigh about as much in the past as in the window.
         if !self.minutes.is_empty() {
             minutes.truncate(self.minutes.len());
+            borrowed_minutes.truncate(self.minutes.len());
         }
-        let mut own = Vec::new();
+        let (mut own, mut borrowed) = (Vec::new(), Vec::new());
         let mut needs_fleet = false;
         let earlier = self.nodes.keys().take(MAX_REREAD_NODES);
         let earlier = earlier.map(|id| merge_all(&reader.windows(&minutes, Some(*id))));
@@ -108,23 +113,25 @@ impl History {
             self.nodes.insert(id, totals);
             if totals.requests > 0 {
                 merge_each(&mut own, &windows);
-            } else if let Some(windows) = reader.stand_in(&minutes, id) {
-                merge_each(&mut own, &windows);
+            } else if let Some(windows) = reader.stand_in(&borrowed_minutes, id) {
+                merge_each(&mut borrowed, &windows);
             } else {
                 needs_fleet = true;
             }
         }
-        let fleet = reader.windows(&minutes, None);
-        self.fleet = merge_all(&fleet);
-        if needs_fleet {
-            (own, self.is_borrowed) = (fleet, true);
-        }
+        self.fleet = merge_all(&reader.windows(&minutes, None));
         self.switched = if is_complete && !needs_fleet {
             self.switched.merge(&merge_all(&own))
         } else {
             self.fleet.clone()
         };
-        merge_each(&mut self.minutes, &own);
+        if needs_fleet {
+            self.is_borrowed = true;
+            merge_each(&mut self.minutes, &reader.windows(&borrowed_minutes, None));
+        } else {
+            merge_each(&mut self.minutes, &own);
+            merge_each(&mut self.minutes, &borrowed);
+        }
     }
 }
 
@@ -166,12 +173,14 @@ impl Reader<'_> {
         minutes
     }
 
-    /// From the last change that reached all nodes, without the attempts that failed or were replaced since.
+    /// From the last change that reached all nodes, without the attempts that failed or were replaced. Right after that change, the
+    /// versions before it count too: they still show a node's zone and clients.
     fn periods_of_serving_version(&self, until_ms: Millis) -> Vec<Range<Millis>> {
         let (state, fleet) = (self.state, &self.rollout.fleet);
         let serving = state.version(fleet, self.rollout.from);
         let first_ms = serving.filter(|it| it.number > 1);
-        let mut start_ms = first_ms.map_or(0, |it| it.published_ms + SETTLE_MS);
+        let mut serving_since_ms = first_ms.map_or(0, |it| it.published_ms + SETTLE_MS);
+        let mut start_ms = 0;
         let earlier = state.rollouts(fleet).filter(|it| it.id < self.rollout.id);
         let mut periods = Vec::new();
         for rollout in earlier.collect::<Vec<_>>().into_iter().rev() {
@@ -181,15 +190,21 @@ impl Reader<'_> {
                 continue;
             };
             if rollout.phase == Phase::Complete {
-                periods.clear();
-                start_ms = start_ms.max(last_order_ms + SETTLE_MS);
+                serving_since_ms = serving_since_ms.max(last_order_ms + SETTLE_MS);
             } else {
                 periods.push(start_ms..rollout.started_ms);
                 start_ms = start_ms.max(rollout.ended_ms.unwrap_or(until_ms) + SETTLE_MS);
             }
         }
         periods.push(start_ms..until_ms);
-        periods
+        let clip = |it: &Range<Millis>| it.start.max(serving_since_ms)..it.end;
+        let own: Vec<_> = periods.iter().map(clip).collect();
+        let own_ms: u64 = own.iter().map(|it| it.end.saturating_sub(it.start)).sum();
+        if own_ms >= MIN_OWN_PAST_MS {
+            own
+        } else {
+            periods
+        }
     }
 
     /// Of one node, or of the fleet.

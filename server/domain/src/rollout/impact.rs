@@ -22,6 +22,8 @@ pub struct EndpointImpact {
     pub has_cache: bool,
     /// The URL patterns of its backends, before and after.
     pub backends: Vec<String>,
+    /// Those of them that it calls no more.
+    pub former_backends: Vec<String>,
 }
 
 pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
@@ -33,6 +35,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     backends_changed: true,
     has_cache: false,
     backends: Vec::new(),
+    former_backends: Vec::new(),
 };
 
 impl Impact {

@@ -162,6 +162,13 @@ impl JudgeOptions {
             (Some(_), None) => false,
         })
     }
+
+    /// Whether a declaration of this finding names the endpoint.
+    pub(super) fn expects_by_name(&self, kind: FindingKind, method: &str, path: &str) -> bool {
+        let of_kind = self.expected.iter().filter(|it| it.kind == kind);
+        let mut patterns = of_kind.filter_map(|it| it.endpoint.as_ref());
+        patterns.any(|it| it.matches(method, path))
+    }
 }
 
 fn extend_distinct<T: PartialEq>(items: &mut Vec<T>, more: Vec<T>) {

@@ -1,5 +1,6 @@
 //! The changes that look like faults in traffic, so that their publisher can declare them: protections, limits and removed endpoints.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use krakend_api::DeclarableChange;
@@ -58,12 +59,15 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
     for (kind, what) in differences(&old.root, &new.root) {
         add(None, kind, what);
     }
+    let by_route = new.endpoints.iter().map(|(key, it)| (route(key), it));
+    let by_route: BTreeMap<_, _> = by_route.collect();
     for (key, before) in &old.endpoints {
         let endpoint = Some(EndpointPattern {
             method: Some(key.1.clone()),
             path: key.0.clone(),
         });
-        let changes = match new.endpoints.get(key) {
+        let after = new.endpoints.get(key);
+        let changes = match after.or_else(|| by_route.get(&route(key)).copied()) {
             None => vec![(Removed, "is removed".into())],
             Some(after) => differences(before, after),
         };
@@ -72,6 +76,13 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
         }
     }
     found
+}
+
+/// A path and a method as clients see them, without the names of parameters.
+fn route((path, method): &(String, String)) -> (Vec<&str>, &str) {
+    let segments = path.split('/');
+    let segments = segments.map(|it| if it.starts_with('{') { "{}" } else { it });
+    (segments.collect(), method)
 }
 
 /// Sorted by finding.
@@ -164,5 +175,6 @@ mod tests {
             .map(|it| (&*it.expect, &*it.description))
             .collect();
         assert_eq!(found, [("removed:GET /orders", "GET /orders is removed")]);
+        assert!(declarable(&document("/a/{id}"), &document("/a/{uid}")).is_empty());
     }
 }

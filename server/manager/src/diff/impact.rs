@@ -93,8 +93,8 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     let mut impacts = BTreeMap::new();
     for key in old.endpoints.keys().chain(new.endpoints.keys()) {
         let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NOTHING));
-        let patterns = [before, after].into_iter().flat_map(backends);
-        let patterns = patterns.filter_map(|it| Some(it["url_pattern"].as_str()?.to_owned()));
+        let [old_patterns, new_patterns] = [before, after].map(url_patterns);
+        let former = old_patterns.iter().filter(|it| !new_patterns.contains(it));
         let impact = EndpointImpact {
             is_changed: of_root.is_changed || differs(before, after),
             is_added: before.is_null(),
@@ -104,7 +104,8 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
             backends_changed: of_root.backends_changed
                 || !equal(&before["backend"], &after["backend"]),
             has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
-            backends: patterns.collect(),
+            former_backends: former.cloned().collect(),
+            backends: [old_patterns, new_patterns].concat(),
         };
         impacts.insert(key.clone(), impact);
     }
@@ -118,6 +119,11 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
 
 pub(super) fn backends(endpoint: &Value) -> impl Iterator<Item = &Value> {
     endpoint["backend"].as_array().into_iter().flatten()
+}
+
+fn url_patterns(endpoint: &Value) -> Vec<String> {
+    let patterns = backends(endpoint).filter_map(|it| it["url_pattern"].as_str());
+    patterns.map(str::to_owned).collect()
 }
 
 /// The options of a level's rate limits, and of those of its backends.

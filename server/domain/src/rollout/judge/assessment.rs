@@ -5,10 +5,14 @@ use crate::rollout::Share;
 
 /// The score from which a difference is confirmed, before the correction for the number of tests.
 const CONFIRMED_Z: f64 = 3.3;
+/// Every sample is another chance for a false finding, so one that can wait for more samples needs this score (Haybittle and Peto).
+const EARLY_Z: f64 = 4.2;
 /// The score from which a window is extended to learn more.
 const SUSPECTED_Z: f64 = 1.5;
 /// Added to both where the change does not touch the subject, and so is an unlikely cause.
 const UNTOUCHED_Z: f64 = 1.5;
+/// The change must also multiply the odds by this much more there.
+const UNTOUCHED_ODDS: f64 = 3.0;
 /// The score of a difference that only supports or qualifies another.
 const SUPPORTING_Z: f64 = 2.0;
 /// The score from which an interval of the old nodes, or their past, counts as an incident.
@@ -22,6 +26,10 @@ const BLATANT_ODDS: f64 = 5.0;
 const UNKNOWN_NODE_ODDS: f64 = 2.5;
 /// A baseline in which the new share would mean this many more cases is large enough to veto.
 const INFORMATIVE_EXCESS: f64 = 10.0;
+/// A smaller past vetoes if the new share explains it better than the baseline does, by this logarithm of the likelihood ratio.
+const VETO_LOG_RATIO: f64 = 2.0;
+/// The score from which the last minutes before the switch differ from the earlier ones, and stand for the past alone.
+const SHIFT_Z: f64 = 3.0;
 /// An increase by this share from the first sample on counts at once.
 const GROSS_INCREASE: f64 = 0.2;
 /// An increase by this share counts as soon as it outlasts a burst, however long all went well before.
@@ -64,6 +72,8 @@ pub(super) struct Threshold {
     pub is_touched: bool,
     /// Whether single clients cause the cases, and can take them to another node.
     pub follows_clients: bool,
+    /// Whether the first sample follows the switch directly, so that a gross increase in it is no coincidence.
+    pub starts_at_switch: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +97,13 @@ pub(super) struct Context {
     /// How many subjects could show a difference by chance.
     pub tests: usize,
     pub is_last_look: bool,
+}
+
+impl Context {
+    /// Bonferroni's correction for the number of tests, on the scale of the normal distribution's tail.
+    fn corrected(self, score: f64) -> f64 {
+        (score.powi(2) + 2.0 * (self.tests.max(1) as f64).ln()).sqrt()
+    }
 }
 
 impl Series {
@@ -135,10 +152,28 @@ impl Series {
         let old = self.old_total();
         let lost = -old.excess_over(self.peers_past);
         let excess = whole.new.excess_over(whole.baseline);
-        let before = self.latest_past;
+        let had_them = |before: Share| {
+            before.z_score(whole.baseline) >= INCIDENT_Z
+                && before.part() >= whole.baseline.part().midpoint(whole.new.part())
+        };
         (self.peers_past.z_score(old) >= SUPPORTING_Z && lost >= excess / 4.0)
-            || (before.z_score(whole.baseline) >= INCIDENT_Z
-                && before.part() >= whole.baseline.part().midpoint(whole.new.part()))
+            || (old.all < MIN_BASELINE && had_them(self.peers_past))
+            || had_them(self.latest_past)
+    }
+
+    /// The minutes that show the state at the switch: none of an incident that is over, and none from before an increase.
+    fn relevant_past(&self) -> &[Share] {
+        if self.has_past_incident() {
+            return &[];
+        }
+        let total = self.past_total();
+        let shifts = (1..self.past.len()).map(|minutes| {
+            let recent: Share = self.past[..minutes].iter().copied().sum();
+            (minutes, recent.z_score(total - recent))
+        });
+        let shift = shifts.max_by(|a, b| a.1.total_cmp(&b.1));
+        let shift = shift.filter(|it| it.1 >= SHIFT_Z);
+        shift.map_or(&self.past, |(minutes, _)| &self.past[..minutes])
     }
 
     /// Without the intervals in which the old nodes had an incident, which would drown a smaller difference.
@@ -154,11 +189,7 @@ impl Series {
     /// `None` where the switched nodes are not worse, or there is no baseline.
     pub fn assess(&self, threshold: Threshold, context: Context) -> Option<Difference> {
         let intervals = self.calm_intervals();
-        let past = if self.has_past_incident() {
-            &[][..]
-        } else {
-            &self.past
-        };
+        let past = self.relevant_past();
         if let Some(difference) = collapse(&intervals, past, threshold, context) {
             return Some(difference);
         }
@@ -172,8 +203,6 @@ impl Series {
         } else {
             UNTOUCHED_Z
         };
-        // Bonferroni's correction, on the scale of the normal distribution's tail.
-        let needed = (CONFIRMED_Z.powi(2) + 2.0 * (context.tests.max(1) as f64).ln()).sqrt();
         let is_high =
             |pair: &Pair| pair.new.part() >= whole.baseline.part().midpoint(whole.new.part());
         let began_with_switch = intervals
@@ -185,31 +214,33 @@ impl Series {
         } else {
             INCIDENT_MS
         };
-        let burst = burst_ms.div_ceil(context.interval_ms) as usize;
-        let rest = Trial::new(
-            &without_worst(&intervals, whole.baseline, burst),
-            past,
-            threshold,
-        );
-        let lasts = |z: f64| rest.as_ref().is_some_and(|it| it.plain_z >= z);
-        let is_gross = threshold.is_touched
-            && began_with_switch
-            && whole.new.part() >= whole.baseline.part() + GROSS_INCREASE;
+        let outlasts = |duration_ms: u64, z: f64| {
+            let length = duration_ms.div_ceil(context.interval_ms) as usize;
+            let rest = without_worst(&intervals, whole.baseline, length);
+            Trial::new(&rest, past, threshold).is_some_and(|it| it.plain_z >= z)
+        };
+        let is_large = whole.new.part() >= whole.baseline.part() + GROSS_INCREASE;
+        let is_gross =
+            threshold.is_touched && threshold.starts_at_switch && began_with_switch && is_large;
         let is_ongoing = is_high(&self.recent());
         // A short past limits the score for ever, however many requests fail.
         let is_blatant =
             excess >= BLATANT_EXCESS && whole.new.has_odds(BLATANT_ODDS, whole.baseline);
         let needed = if context.is_last_look && is_blatant {
             SUPPORTING_Z
+        } else if context.is_last_look || is_large {
+            context.corrected(CONFIRMED_Z)
         } else {
-            needed
+            context.corrected(EARLY_Z)
         };
         let certainty = if whole.z >= needed + extra
             && excess >= MIN_EXCESS
-            && (is_gross || lasts(SUPPORTING_Z.min(needed - 0.5) + extra))
+            && (is_gross || outlasts(burst_ms, SUPPORTING_Z.min(needed - 0.5) + extra))
         {
             Certainty::Confirmed
-        } else if whole.plain_z >= SUSPECTED_Z + 2.0 * extra && (is_ongoing || lasts(1.0)) {
+        } else if whole.plain_z >= SUSPECTED_Z + 2.0 * extra
+            && (is_ongoing || outlasts(BURST_MS, 1.0))
+        {
             Certainty::Suspected
         } else {
             return None;
@@ -279,7 +310,15 @@ impl Trial {
         } else {
             threshold.odds.max(UNKNOWN_NODE_ODDS)
         };
+        let odds = if threshold.is_touched {
+            odds
+        } else {
+            odds * UNTOUCHED_ODDS
+        };
+        let is_as_before = !new.has_odds(threshold.odds, before)
+            && before.log_likelihood_ratio(new, baseline) >= VETO_LOG_RATIO;
         let is_large = new.has_odds(odds, baseline)
+            && !is_as_before
             && new.part() >= threshold.floor.max(baseline.part() + threshold.margin);
         let reference = if agree { old + before } else { baseline };
         // A single baseline need not carry the whole proof, but must support it.

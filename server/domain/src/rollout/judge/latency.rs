@@ -10,12 +10,17 @@ use crate::series::{Cells, Merged};
 const PERCENTILES: [u8; 3] = [99, 90, 50];
 const SLOW_ODDS: f64 = 2.0;
 const MIN_MISSES: u64 = 20;
+/// Behind a cache, this quantile of the misses is the baseline, and at least this share of them must exceed its limit.
+const MISS_QUANTILE: f64 = 0.95;
+const SLOW_MISS_SHARE: f64 = 0.1;
 /// Failures and rejections are fast. With this much fewer of them, a higher latency means nothing.
 const MORE_SUCCESSES: f64 = 0.1;
 
 /// One percentile of one endpoint.
 struct Percentile {
     series: Series,
+    /// The share of requests that may exceed the limit.
+    floor: f64,
     new_ms: f64,
     baseline_ms: f64,
 }
@@ -37,7 +42,7 @@ pub(super) fn slow(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findi
             let Some(it) = measure(case, target, &latencies, percentile) else {
                 continue;
             };
-            if let Some(difference) = assess(&it.series, percentile, impact.is_changed, findings) {
+            if let Some(difference) = assess(&it.series, it.floor, impact.is_changed, findings) {
                 let reason = reason(
                     target.subject.clone(),
                     percentile,
@@ -46,7 +51,7 @@ pub(super) fn slow(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findi
                 );
                 found.push((reason, difference.certainty));
             }
-            if is_pooled {
+            if is_pooled && it.floor <= tail_share(percentile) {
                 pooled.add(&it.series);
             }
         }
@@ -64,7 +69,8 @@ pub(super) fn slow(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findi
         }
     }
     for (percentile, series) in PERCENTILES.into_iter().zip(&pooled) {
-        let found = assess(series, percentile, true, findings).filter(|_| pooled_targets > 1);
+        let found =
+            assess(series, tail_share(percentile), true, findings).filter(|_| pooled_targets > 1);
         let quantile = |it: &Merged| it.quantile(f64::from(percentile) / 100.0);
         if let (Some(found), Some(new_ms), Some(old_ms)) =
             (found, quantile(&all_new), quantile(&all_old))
@@ -101,12 +107,7 @@ fn measure(
     // The nodes of a distant zone make up the fleet's p99, but not its median. Only a node's own past shows where it stands.
     let has_own_past = past.measured() >= MIN_BASELINE && !case.history.is_borrowed;
     let can_be_stored = case.state.meta().feature_level >= JUDGE_LEVEL;
-    // A cold cache has a wider tail than its few earlier misses show.
-    let is_usable = match percentile {
-        99 => !target.impact.has_cache || !can_be_stored,
-        _ => has_own_past && can_be_stored,
-    };
-    if !is_usable {
+    if percentile < 99 && !(has_own_past && can_be_stored) {
         return None;
     }
     let level = f64::from(percentile) / 100.0;
@@ -144,8 +145,14 @@ fn measure(
     if let Some(past_ms) = past_ms.filter(|it| *it > baseline_ms && !series.has_past_incident()) {
         (baseline_ms, series) = (past_ms, exceeding(past_ms));
     }
+    let mut floor = tail_share(percentile);
+    if target.impact.has_cache {
+        let misses = target.statistics.warm_misses();
+        floor = floor.max(SLOW_MISS_SHARE * misses.part());
+    }
     Some(Percentile {
         series,
+        floor,
         new_ms,
         baseline_ms,
     })
@@ -153,21 +160,30 @@ fn measure(
 
 /// Misses are the slowest requests of a warm cache, and all requests of a cold one. A few of them understate their spread.
 fn miss_latency_ms(latencies: &Merged) -> Option<f64> {
-    (latencies.quantile(1.0)).filter(|_| cache_misses(latencies) >= MIN_MISSES)
+    let misses = cache_misses(latencies);
+    let miss_share = misses as f64 / latencies.measured().max(1) as f64;
+    let level = 1.0 - (1.0 - MISS_QUANTILE) * miss_share;
+    latencies.quantile(level).filter(|_| misses >= MIN_MISSES)
+}
+
+/// The share of requests above a percentile.
+fn tail_share(percentile: u8) -> f64 {
+    1.0 - f64::from(percentile) / 100.0
 }
 
 fn assess(
     series: &Series,
-    percentile: u8,
+    floor: f64,
     is_touched: bool,
     findings: &Findings,
 ) -> Option<Difference> {
     let threshold = Threshold {
         odds: SLOW_ODDS,
         margin: 0.0,
-        floor: 1.0 - f64::from(percentile) / 100.0,
+        floor,
         is_touched,
         follows_clients: false,
+        starts_at_switch: false,
     };
     series.assess(threshold, findings.context)
 }

@@ -201,17 +201,18 @@ fn find(case: &Case<'_>, endpoints: &[Target<'_>], has_baseline: bool) -> Findin
 
 fn verdict(case: &Case<'_>, endpoints: &[Target<'_>], findings: &Findings, quiet: bool) -> Verdict {
     let is_new = |found: &Reason| !case.rollout.accepted.iter().any(|it| it.is_like(found));
-    let idle = || processes::idle(case).filter(|_| !case.accepts(FindingKind::NoTraffic, None));
+    let idle = processes::idle(case).filter(|_| !case.accepts(FindingKind::NoTraffic, None));
+    let is_doubtful = findings.suspected.is_some() || idle.is_some();
     let is_warm = case.intervals.iter().any(|it| !it.new.warm.is_empty());
     if let Some(reason) = &findings.confirmed {
         Verdict::Worse(reason.clone())
     } else if case.intervals.is_empty() {
         Verdict::Unheard
-    } else if let Some(reason) = idle() {
+    } else if let Some((reason, Certainty::Confirmed)) = idle {
         Verdict::Idle(reason)
     } else if let Some(reason) = statuses::outage(case, endpoints).filter(is_new) {
         Verdict::Outage(reason)
-    } else if (!is_warm && !quiet) || (findings.suspected.is_some() && case.may_extend()) {
+    } else if (!is_warm && !quiet) || (is_doubtful && case.may_extend()) {
         Verdict::Undecided
     } else if quiet {
         Verdict::Quiet

@@ -1,6 +1,7 @@
 //! Findings about the switched nodes themselves: crashes, leaks, and missing traffic.
 
-use super::Case;
+use super::assessment::Certainty;
+use super::{Case, total_requests};
 use crate::rollout::Reason;
 use crate::rollout::evidence::NodeObservation;
 use crate::rollout::history::NodeHistory;
@@ -8,6 +9,8 @@ use crate::rollout::history::NodeHistory;
 const MIB: u64 = 1 << 20;
 /// The requests that a node must be expected to get before it counts that it got none.
 const IDLE_REQUESTS: u64 = 20;
+/// A node that had requests in the window must go without for longer than a pause between a client's bursts.
+const MIN_IDLE_MS: u64 = 55_000;
 /// After completion, fewer crashes in the fleet are put down to the machines.
 const MIN_WATCHED_CRASHES: u64 = 3;
 
@@ -62,23 +65,37 @@ pub(super) fn memory(case: &Case<'_>) -> Option<Reason> {
     })
 }
 
-/// A switched node without requests, although the old nodes have many and it had many before.
-pub(super) fn idle(case: &Case<'_>) -> Option<Reason> {
-    let others: u64 = case.old_nodes.iter().map(|it| it.requests).sum();
-    let are_busy = others > 0 && others >= IDLE_REQUESTS * case.old_nodes.len() as u64;
-    let are_all_idle = case.new_nodes.iter().all(|it| it.requests == 0);
-    let is_idle = |it: &&&NodeObservation| {
+/// A switched node whose requests have ended, although the old nodes have many and it had many before.
+pub(super) fn idle(case: &Case<'_>) -> Option<(Reason, Certainty)> {
+    let are_all_idle = case.new_nodes.iter().all(|it| it.idle_ms > 0);
+    let finding = |it: &&NodeObservation| {
         let before = history(case, it);
-        let was_busy = before.requests * it.covered_ms >= IDLE_REQUESTS * before.covered_ms;
-        it.covered_ms > 0
-            && it.requests == 0
+        let was_busy = before.requests * it.idle_ms >= IDLE_REQUESTS * before.covered_ms;
+        let is_idle = it.idle_ms > 0
             && was_busy
             && (it.expects_traffic || are_all_idle)
-            && case.state.draining(it.node.id).is_none()
+            && case.state.draining(it.node.id).is_none();
+        let others = is_idle.then(|| requests_of_old_nodes(case, it))?;
+        // A balancer needs several failed probes to take a node out, so the first samples may have requests.
+        let certainty = if it.requests == 0 || it.idle_ms >= MIN_IDLE_MS {
+            Certainty::Confirmed
+        } else {
+            Certainty::Suspected
+        };
+        let node = it.node.clone();
+        (others > 0 && others >= IDLE_REQUESTS * case.old_nodes.len() as u64)
+            .then_some((Reason::NoTraffic { node, others }, certainty))
     };
-    let idle = case.new_nodes.iter().find(is_idle).filter(|_| are_busy)?;
-    Some(Reason::NoTraffic {
-        node: idle.node.clone(),
-        others,
-    })
+    let findings = case.new_nodes.iter().filter_map(finding);
+    findings.rev().max_by_key(|it| it.1)
+}
+
+/// During the time in which `node` has been idle.
+fn requests_of_old_nodes(case: &Case<'_>, node: &NodeObservation) -> u64 {
+    if node.requests == 0 {
+        return case.old_nodes.iter().map(|it| it.requests).sum();
+    }
+    let count = (node.idle_ms + case.interval_ms / 2) / case.interval_ms;
+    let latest = case.intervals.iter().rev().take(count as usize);
+    latest.map(|it| total_requests(&it.old.all)).sum()
 }

@@ -33,6 +33,16 @@ impl Share {
         own > other && own * (1.0 - other) >= times * other * (1.0 - own)
     }
 
+    /// How much better the rate of `first` explains this share than that of `second`.
+    pub(super) fn log_likelihood_ratio(self, first: Self, second: Self) -> f64 {
+        let [first, second] = [first, second].map(|it| {
+            // Half a case on either side keeps the rate away from 0 and 1.
+            let rate = (it.some as f64 + 0.5) / (it.all as f64 + 1.0);
+            self.some as f64 * rate.ln() + (self.all - self.some) as f64 * (1.0 - rate).ln()
+        });
+        first - second
+    }
+
     /// How far it lies above `baseline`; 0 if it does not.
     pub(super) fn z_score(self, baseline: Self) -> f64 {
         if self.all == 0 || baseline.all == 0 {

@@ -63,6 +63,7 @@ pub(super) fn errors(
         floor,
         is_touched,
         follows_clients: false,
+        starts_at_switch: true,
     };
     let (mut pooled, mut pooled_targets, mut unjudged) = (Series::default(), 0, Share::default());
     for target in targets {
@@ -168,15 +169,20 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
         floor: 0.0,
         is_touched: true,
         follows_clients: true,
+        starts_at_switch: true,
     };
     let (mut pooled, mut pooled_targets) = (Series::default(), 0);
     for target in targets.iter().filter(|it| it.impact.is_changed) {
         let impact = &target.impact;
         // Requests that used to fail outright may well get 4xx after a fix.
         let errors = target.statistics.series(&server_errors);
-        if baseline(&errors).part() >= errors.new_total().part() + FAILING_SHARE {
-            continue;
-        }
+        let fixed_share = baseline(&errors).part() - errors.new_total().part();
+        let is_fix = fixed_share >= FAILING_SHARE;
+        let margin = threshold.margin + if is_fix { fixed_share } else { 0.0 };
+        let threshold = Threshold {
+            margin,
+            ..threshold
+        };
         // A refilled quota must not move the share.
         let counts = |status: u64| status != 429 || impact.limit_changed;
         let among = |is_wanted: fn(u64) -> bool| {
@@ -207,7 +213,7 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
                 is_expected,
             );
         }
-        if !is_expected && !impact.is_added && !impact.has_cache {
+        if !is_expected && !is_fix && !impact.is_added && !impact.has_cache {
             pooled.add(&all);
             pooled_targets += 1;
         }
@@ -236,6 +242,7 @@ pub(super) fn redirects(case: &Case<'_>, targets: &[Target<'_>], findings: &mut 
         floor: 0.0,
         is_touched: true,
         follows_clients: true,
+        starts_at_switch: true,
     };
     let mut test = |of: Subject, series: &Series, is_expected| {
         if let Some(found) = series.assess(threshold, findings.context) {
@@ -273,6 +280,7 @@ pub(super) fn rejections_gone(case: &Case<'_>, targets: &[Target<'_>], findings:
         floor: 0.0,
         is_touched: true,
         follows_clients: true,
+        starts_at_switch: true,
     };
     for target in targets {
         let kinds: [(bool, &[u64]); 2] = [

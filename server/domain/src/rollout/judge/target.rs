@@ -1,6 +1,6 @@
 //! Sorts the statistics of a window and its past by endpoint and by backend, and reads shares from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::assessment::{Pair, Series};
 use super::{Case, Figures};
@@ -93,6 +93,23 @@ impl<'a> Statistics<'a> {
         found
     }
 
+    /// Adds the baselines of a backend that this one replaces.
+    fn inherit(&mut self, former: &Self) {
+        for (own, former) in self.all.iter_mut().zip(&former.all) {
+            own.old.extend_from_slice(&former.old);
+        }
+        for (own, former) in self.past.iter_mut().zip(&former.past) {
+            own.extend_from_slice(former);
+        }
+        self.fleet_past.extend_from_slice(&former.fleet_past);
+        self.switched_past.extend_from_slice(&former.switched_past);
+        self.day.extend_from_slice(&former.day);
+    }
+
+    fn has_baseline(&self) -> bool {
+        self.all.iter().any(|it| !it.old.is_empty()) || self.past.iter().any(|it| !it.is_empty())
+    }
+
     pub fn series(&self, metric: Metric<'_>) -> Series {
         self.series_of(&self.all, metric)
     }
@@ -150,6 +167,16 @@ impl<'a> Statistics<'a> {
         }
     }
 
+    /// The switched nodes' cache misses out of their requests, without the warm-up.
+    pub fn warm_misses(&self) -> Share {
+        let Latencies { new, mut old, past } = self.latencies();
+        old.merge(&past);
+        Share {
+            some: slower_than_hits(&new, old.quantile(HIT_QUANTILE).unwrap_or(0.0)),
+            all: new.measured(),
+        }
+    }
+
     pub fn new_requests(&self) -> u64 {
         let cells = self.all.iter().flat_map(|it| &it.new);
         cells.map(|it| count(it, |_| true)).sum()
@@ -204,11 +231,20 @@ impl<'a> Target<'a> {
     /// The backends that no excluded endpoint calls.
     pub fn backends(case: &Case<'a>) -> Vec<Self> {
         let callers = case.impact.callers();
-        let all = Statistics::collect(case, Kind::Backend).into_iter();
-        let targets = all.filter_map(|((_, pattern), statistics)| {
+        let all = Statistics::collect(case, Kind::Backend);
+        let by_key = all.iter().map(|(name, it)| (backend_key(name.1), it));
+        let by_key: BTreeMap<_, _> = by_key.collect();
+        let targets = all.iter().filter_map(|(&(_, pattern), statistics)| {
             let endpoints = callers.get(&backend_key(pattern));
             let endpoints = endpoints.cloned().unwrap_or_default();
             let impacts = || endpoints.iter().map(|it| case.impact.of(it.0, it.1));
+            let mut statistics = statistics.clone();
+            if !statistics.has_baseline() {
+                let former = impacts().flat_map(|it| &it.former_backends);
+                let former: BTreeSet<_> = former.map(|it| backend_key(it)).collect();
+                let former = former.iter().filter_map(|it| by_key.get(it));
+                former.for_each(|it| statistics.inherit(it));
+            }
             let impact = if endpoints.is_empty() {
                 UNKNOWN_IMPACT.clone()
             } else {
@@ -243,8 +279,9 @@ impl<'a> Target<'a> {
         let accepted = case.rollout.accepted.iter();
         let mut accepted = accepted.filter(|it| it.finding() == Some(kind));
         let mut endpoints = self.endpoints.iter();
-        case.options.expects(kind, None)
-            || endpoints.any(|(path, method)| case.options.expects(kind, Some((method, path))))
+        // A declaration for all endpoints must not excuse a mistyped path.
+        (case.options.expects(kind, None) && !self.impact.is_removed)
+            || endpoints.any(|(path, method)| case.options.expects_by_name(kind, method, path))
             || accepted.any(|it| {
                 it.subject()
                     .is_some_and(|of| *of == self.subject || is_caller(of))

@@ -261,3 +261,98 @@ fn after_completion_crashes_go_back_and_clean_restarts_do_not() {
         );
     }
 }
+
+#[test]
+fn errors_of_other_nodes_excuse_only_as_many_4xx() {
+    let traffic = |at, version| match (at, version) {
+        (0, 2) => with_status(400, 200),
+        (0, _) => with_status(500, 0),
+        _ => with_status(500, 40),
+    };
+    let world = rolled_out(3, Impact::default(), traffic);
+    ends(
+        &world,
+        Phase::RolledBack,
+        "endpoint GET /orders: 100 % get 4xx",
+    );
+    assert_eq!(world.rollout().at, 0);
+}
+
+#[test]
+fn errors_that_began_just_before_the_switch_are_not_the_version_s() {
+    let mut world = World::new(1, Some(canary_of_one()));
+    world.run(600, |_| with_status(500, 0));
+    world.run(60, |_| with_status(500, 8));
+    world.publish(2, How::default()).expect("published");
+    world.run(300, |_| with_status(500, 8));
+    ends(&world, Phase::Complete, "");
+}
+
+#[test]
+fn a_replaced_canary_does_not_excuse_its_successor() {
+    let mut world = World::new(0, Some(canary_of_one()));
+    let traffic = |version| with_status(500, (version - 1) * 8);
+    world.join(FIRST_POD);
+    world.run(180, traffic);
+    world.publish(2, How::default()).expect("published");
+    world.run(20, traffic);
+    world.stop(FIRST_POD);
+    world.join(FIRST_POD + 1);
+    world.settle();
+    world.run(300, traffic);
+    ends(
+        &world,
+        Phase::RolledBack,
+        "endpoint GET /orders: 4.0 % fail",
+    );
+}
+
+#[test]
+fn a_canary_that_the_balancer_drops_after_some_probes_fails() {
+    for (idle_s, phase) in [(30, Phase::Complete), (200, Phase::RolledBack)] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.run_well(180);
+        world.publish(2, How::default()).expect("published");
+        world.run_well(40);
+        world.run(idle_s, |version| match version {
+            1 => Traffic::good(),
+            _ => Traffic::of(&[]),
+        });
+        world.run_well(120);
+        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    }
+}
+
+#[test]
+fn a_moved_backend_is_compared_with_the_one_that_it_replaces() {
+    let impact = orders(EndpointImpact {
+        is_changed: true,
+        backends: vec!["/stock".into(), "/v2/stock".into()],
+        former_backends: vec!["/stock".into()],
+        ..EndpointImpact::default()
+    });
+    for (errors, phase) in [([140, 140], Phase::Complete), ([2, 40], Phase::RolledBack)] {
+        let traffic = |_, version: u64| Traffic {
+            backend: ["/stock", "/v2/stock"][version as usize - 1],
+            backend_errors: errors[version as usize - 1],
+            ..with_status(500, 0)
+        };
+        ends(&rolled_out(2, impact.clone(), traffic), phase, "");
+    }
+}
+
+#[test]
+fn a_rollout_right_after_another_still_knows_the_canary_s_past() {
+    let traffic = |at, _| with_status(401, if at == 0 { 40 } else { 0 });
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.run_each(180, traffic);
+    for content in [2, 3] {
+        world.publish(content, How::default()).expect("published");
+        for _ in 0..30 {
+            if world.rollout().is_under_way() {
+                world.run_each(10, traffic);
+            }
+        }
+        ends(&world, Phase::Complete, "");
+    }
+}

@@ -72,15 +72,15 @@ fn naming_one_removed_endpoint_does_not_excuse_another() {
         };
         world.impact.0.insert((path.into(), "GET".into()), removed);
     }
-    world
-        .publish_with(2, How::default(), expecting("removed:/orders"))
-        .expect("published");
-    world.run(20, with_new_validator);
-    assert!(
-        world.reason().starts_with("endpoint GET /users"),
-        "{}",
-        world.reason()
-    );
+    for (expectation, reason) in [
+        ("removed:/orders", "endpoint GET /users"),
+        ("client-errors", "endpoint GET /orders"),
+    ] {
+        let published = world.publish_with(2, How::default(), expecting(expectation));
+        published.expect("published");
+        world.run(40, with_new_validator);
+        assert!(world.reason().starts_with(reason), "{}", world.reason());
+    }
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn latency_counts_after_the_warm_up() {
         Phase::Verifying
     );
     went_back(
-        &tried(40, &Traffic::good(), &slow),
+        &tried(50, &Traffic::good(), &slow),
         "endpoint GET /users: p99 is ",
     );
     slow.answers[2].3 = 40.0;

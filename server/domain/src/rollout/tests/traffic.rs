@@ -7,6 +7,7 @@ use crate::{BackendSample, EndpointSample, Millis, Sample, Sketch};
 #[derive(Clone, Debug)]
 pub struct Traffic {
     pub answers: Vec<(&'static str, u16, u64, f64)>,
+    pub backend: &'static str,
     pub backend_errors: u64,
     pub memory_mib: u64,
     pub restarts: u32,
@@ -24,6 +25,7 @@ impl Traffic {
     pub fn of(answers: &[(&'static str, u16, u64)]) -> Self {
         Self {
             answers: answers.iter().map(|it| (it.0, it.1, it.2, 10.0)).collect(),
+            backend: "/stock",
             backend_errors: 0,
             memory_mib: 60,
             restarts: 0,
@@ -48,7 +50,7 @@ impl Traffic {
             endpoints: endpoints.collect(),
             backends: vec![BackendSample {
                 host: "http://stock".into(),
-                url_pattern: "/stock".into(),
+                url_pattern: self.backend.into(),
                 calls: self.answers.iter().map(|it| it.2).sum(),
                 errors: self.backend_errors,
                 timeouts: 0,
