@@ -52,6 +52,26 @@ async fn a_killed_gateway_is_started_again_and_counts_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_that_hangs_is_replaced() {
+    let Some(program) = krakend_program() else {
+        return;
+    };
+    let backend = Backend::start().await;
+    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let document = backend.document("v0");
+    running.runtime.apply(&document).await.expect("applied");
+    kill(Pid::from_raw(running.gateway_pids()[0]), Signal::SIGSTOP).expect("stopped");
+    let client = client();
+    let hung = tokio::time::timeout(Duration::from_secs(90), running.get(&client, "/one"));
+    assert!(hung.await.expect("the request ends").0.is_server_error());
+    eventually("serving again", async || {
+        running.get(&client, "/one").await.0 == StatusCode::OK
+    })
+    .await;
+    running.runtime.shutdown(Duration::from_secs(2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_does_not_start_is_reported_with_its_last_lines() {
     let Some(program) = krakend_program() else {
         return;

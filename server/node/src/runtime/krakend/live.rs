@@ -49,6 +49,8 @@ pub(crate) struct Live {
     pub(crate) listeners: Vec<(Listener, u16)>,
     connections: Pool<UpstreamBody>,
     in_flight: AtomicUsize,
+    /// Set by every response, and cleared by [`Live::is_responsive`].
+    has_responded: AtomicBool,
     idle: Notify,
     /// Set before it is stopped on purpose: its end is then no accident.
     retired: AtomicBool,
@@ -95,6 +97,7 @@ impl Live {
             listeners: parts.listeners,
             connections: Pool::local(CONNECTS_WITHIN, IDLE_WITHIN),
             in_flight: AtomicUsize::new(0),
+            has_responded: AtomicBool::new(false),
             idle: Notify::new(),
             retired: AtomicBool::new(false),
         }
@@ -104,7 +107,20 @@ impl Live {
         &self,
         request: Request<UpstreamBody>,
     ) -> Result<Response<Answering<UpstreamBody>>, ExchangeError> {
-        self.connections.request(request).await
+        let response = self.connections.request(request).await?;
+        // Reading first keeps the cache line shared between cores.
+        if !self.has_responded.load(Ordering::Relaxed) {
+            self.has_responded.store(true, Ordering::Relaxed);
+        }
+        Ok(response)
+    }
+
+    /// Whether it has responded to anything since the last call, or responds to a health check now, with any status.
+    pub(super) async fn is_responsive(&self) -> bool {
+        if self.has_responded.swap(false, Ordering::Relaxed) {
+            return true;
+        }
+        self.get_health().await.is_some()
     }
 
     /// Counts a request in; the guard counts it out.
@@ -140,11 +156,15 @@ impl Live {
     /// Whether it answers its health check, with 200 where nothing in the
     /// configuration may interfere.
     pub(crate) async fn is_healthy(&self) -> bool {
-        let path = self.health_path.as_deref().unwrap_or("/__health");
-        let Some(response) = self.get(self.port, path, "*/*").await else {
+        let Some(response) = self.get_health().await else {
             return false;
         };
         !self.expects_health_200 || response.status() == StatusCode::OK
+    }
+
+    async fn get_health(&self) -> Option<Response<Answering<UpstreamBody>>> {
+        let path = self.health_path.as_deref().unwrap_or("/__health");
+        self.get(self.port, path, "*/*").await
     }
 
     pub(super) async fn get(

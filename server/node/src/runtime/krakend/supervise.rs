@@ -21,6 +21,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// A gateway that lived so long starts over with a first, immediate restart.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
+/// Longer than a sample, so that reading the counters usually spares an idle gateway the health check and its log line.
+const CHECK_INTERVAL: Duration = Duration::from_secs(11);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// An overloaded gateway still responds to something in this time.
+const HUNG_AFTER_CHECKS: u32 = 8;
 
 /// See the module.
 pub(crate) struct Supervisor {
@@ -236,7 +241,14 @@ impl Supervisor {
     }
 
     async fn watch(self: Arc<Self>, live: Arc<Live>, since: Instant) {
-        let status = live.process.exit().await;
+        let status = tokio::select! {
+            status = live.process.exit() => status,
+            () = until_hung(&live) => {
+                tracing::error!(target: "gateway", pid = live.process.pid, "the gateway no longer responds, not even to health checks; killing it");
+                live.process.kill().await;
+                live.process.exit().await
+            }
+        };
         if live.is_retired() || self.launcher.abandon.is_cancelled() || !self.shared.remove(&live) {
             return;
         }
@@ -283,6 +295,21 @@ impl Supervisor {
                 }
             }
         }
+    }
+}
+
+/// Checks are counted instead of time, so that a pause of the whole machine kills nothing.
+async fn until_hung(live: &Live) {
+    let mut failures = 0;
+    while failures < HUNG_AFTER_CHECKS {
+        let interval = if failures == 0 {
+            CHECK_INTERVAL
+        } else {
+            RECHECK_INTERVAL
+        };
+        tokio::time::sleep(interval).await;
+        let is_fine = live.is_retired() || live.is_responsive().await;
+        failures = if is_fine { 0 } else { failures + 1 };
     }
 }
 
