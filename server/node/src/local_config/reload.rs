@@ -87,7 +87,15 @@ impl LocalFile {
         runtime
             .rehearse(runtime.kind().engine(), &config.document)
             .await?;
-        runtime.apply(&config.document).await?;
+        // A KrakenD keeps its process for the same document, and would not read changed scripts or key sets.
+        let is_same = self
+            .current()
+            .is_some_and(|it| it.document == config.document);
+        if is_same && runtime.rendered_file().is_some() {
+            runtime.restart().await?;
+        } else {
+            runtime.apply(&config.document).await?;
+        }
         self.set_current(Arc::new(config));
         Ok(())
     }
