@@ -7,7 +7,9 @@ use std::sync::{PoisonError, RwLock};
 /// Shorter ones would be found in every line.
 const SHORTEST: usize = 4;
 /// Those of earlier versions are kept, too: an old gateway may still speak.
-const MAX_KNOWN: usize = 2_000;
+const MAX_KNOWN: usize = 4_000;
+/// Of one secret, so that a large one does not push the others out. A private key has about 50.
+const MAX_LINES: usize = 100;
 
 /// Each with what stands for it, the oldest first.
 static KNOWN: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
@@ -16,8 +18,14 @@ static KNOWN: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 pub fn hide(secret: &str, instead: &str) {
     let quoted = format!("{secret:?}");
     let in_query = secret.replace(' ', "+");
+    // Messages are trimmed, and logged line by line.
+    let lines = secret
+        .lines()
+        .map(str::trim)
+        .filter(|it| it.len() >= SHORTEST);
+    let forms = [secret, &quoted[1..quoted.len() - 1], &in_query];
     let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
-    for form in [secret, &quoted[1..quoted.len() - 1], &in_query] {
+    for form in lines.take(MAX_LINES).chain(forms) {
         if secret.len() >= SHORTEST {
             known.retain(|it| it.0 != form);
             known.push((form.into(), instead.into()));
@@ -102,6 +110,11 @@ mod tests {
         assert_eq!(
             hidden(r#"on tr0ub"4dor "tr0ub\"4dor" tr0ub"#),
             r#"on ${secret:B} "${secret:B}" ${secret:A}"#
+        );
+        hide("first-line\r\nsecond-line\n", "${secret:E}");
+        assert_eq!(
+            hidden("first-line, second-line"),
+            "${secret:E}, ${secret:E}"
         );
         hide("p@ss ^grün", "${secret:D}");
         assert_eq!(

@@ -121,7 +121,13 @@ impl Reader<'_> {
         while let Some(found) = text[at..].find("://") {
             let start = at + found + 3;
             let authority = text[start..].find(ends_authority);
-            let end = authority.map_or(text.len(), |length| start + length);
+            let mut end = authority.map_or(text.len(), |length| start + length);
+            // A password with an unescaped `@` and then `/` reaches into the path.
+            if text[start..end].contains('@') {
+                let path = text[end..].split(|c| c != '/' && ends_authority(c)).next();
+                let path = path.unwrap_or_default().split("://").next();
+                end += path.and_then(|it| it.rfind('@')).map_or(0, |it| it + 1);
+            }
             if let Some(length) = text[start..end].rfind('@').filter(|length| *length > 0) {
                 self.words(&text[read..start]);
                 self.hide(&text[start..start + length]);
@@ -376,6 +382,7 @@ mod tests {
                 "http://user:pa55@backend:8080/x",
                 "http://[gone]@backend:8080/x",
             ),
+            ("http://u:p@ss/tail@host/x", "http://[gone]@host/x"),
             (
                 "dial amqp://u:p=a,s;s@mq/v failed",
                 "dial amqp://[gone]@mq/v failed",
