@@ -147,7 +147,12 @@ fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, Migrat
     if !collisions.is_empty() {
         return Err(MigrateError::NeedsManualEdit(collisions.join("\n")));
     }
-    let plugins = renamed.match_indices("\"plugin/");
+    // YAML keys need no quotes. Comments and paths such as `/opt/plugin/` are no namespaces.
+    let plugins = renamed.match_indices("plugin/").filter(|(offset, _)| {
+        let line = renamed[..*offset].rsplit('\n').next().unwrap_or_default();
+        let is_word = line.is_empty() || line.ends_with(['"', '\'', ' ', '\t', '{', '}', ',']);
+        is_word && !line.trim_start().starts_with('#')
+    });
     let obstacles = plugins.filter(|_| !loads_plugins).map(|(offset, _)| {
         let message = "KrakenD CE 3 loads no Go plugins and would serve without this one";
         note_at(&renamed, offset, message.to_owned())
@@ -356,6 +361,7 @@ mod tests {
         for text in [
             r#"{"version": 3, "extra_config": {"plugin/http-server": {}}}"#,
             r#""plugin/http-server": {"name": [{{ .name }}]}"#,
+            "extra_config:\n  plugin/http-server: {name: [{{ .name }}]}",
         ] {
             assert!(migrate(text, Format::Json, false).is_err(), "{text}");
             assert!(migrate(text, Format::Json, true).is_ok(), "{text}");
