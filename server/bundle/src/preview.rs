@@ -166,6 +166,24 @@ impl<'p> Previewer<'p> {
         names.map(|name| (name.clone(), value(name))).collect()
     }
 
+    /// The settings and includes that a real KrakenD would silently miss. It reports none itself, so the built-in renderer looks
+    /// for them, without the functions that it lacks.
+    pub fn missing_inputs(&self) -> Vec<Gap> {
+        let mut variables = |name: &str| self.variable(name, Unknown::EmptyWhenComputed);
+        let options = RenderOptions {
+            skips_unsupported: true,
+            ..RenderOptions::default()
+        };
+        let mut gaps = self.flexible.missing_settings();
+        let rendered = self.flexible.render(self.files, &mut variables, &options);
+        for gap in rendered.into_iter().flat_map(|it| it.gaps) {
+            if gap.kind != GapKind::Value && gaps.iter().all(|it| it.kind != gap.kind) {
+                gaps.push(gap);
+            }
+        }
+        gaps
+    }
+
     /// Renders once for all nodes, with the publisher's values for computed variables. `None` if references cannot express the result.
     ///
     /// # Errors

@@ -44,23 +44,21 @@ impl Probe<'_> {
             let literals = compared.by_variable.get(name).into_iter().flatten();
             literals.map(String::as_str).chain([PROBE]).collect()
         };
-        let mut words = BTreeSet::new();
-        for (name, value) in self.flexible.settings() {
-            words.insert(name.as_str());
-            collect_words(value, &mut words);
-        }
-        let literals = compared.literals.iter().map(String::as_str);
-        let parts = literals.clone().flat_map(parts_of);
-        words.extend(parts);
-        let guesses = literals.chain(words);
-        let guesses = guesses.take(MAX_GUESSED_BYTES / (self.text.len() * probed.len()).max(1));
-        let guesses: Vec<&str> = guesses.collect();
+        let mut guesses = self.guesses(compared.literals.iter().map(String::as_str));
+        let affordable = MAX_GUESSED_BYTES / (self.text.len() * probed.len()).max(1);
+        let is_exhaustive = guesses.len() <= affordable;
+        guesses.truncate(affordable);
         // Unless the template gives the same text twice, a changed text says nothing about a variable.
         let is_repeatable = (self.render)(&Assignment::new()).as_deref() == Some(self.text);
         let mut required: BTreeSet<&str> = untested.iter().copied().collect();
         for &name in probed {
             let mut values = values_of(name).into_iter().chain(guesses.iter().copied());
-            if (is_repeatable && self.is_transformed(name))
+            // A variable that is neither a switch nor compared with a literal may need one of the words that were left out.
+            let is_unexplained = !is_exhaustive
+                && !compared.by_variable.contains_key(name)
+                && self.render_with(name, PROBE).as_deref() == Some(self.text);
+            if is_unexplained
+                || (is_repeatable && self.is_transformed(name))
                 || values.any(|value| !self.added_protections(&[(name, value)].into()).is_empty())
             {
                 required.insert(name);
@@ -73,6 +71,22 @@ impl Probe<'_> {
             }
         }
         required.into_iter().map(str::to_owned).collect()
+    }
+
+    /// The values to try, the likeliest first: literals, then the words of short lists before those of long ones.
+    fn guesses<'a>(&'a self, literals: impl Iterator<Item = &'a str> + Clone) -> Vec<&'a str> {
+        let mut words = Vec::new();
+        for (name, value) in self.flexible.settings() {
+            words.push((1, name.as_str()));
+            collect_words(value, 1, &mut words);
+        }
+        words.sort_unstable();
+        let parts = literals.clone().flat_map(parts_of);
+        let all = literals
+            .chain(parts)
+            .chain(words.into_iter().map(|it| it.1));
+        let mut seen = BTreeSet::new();
+        all.filter(|it| seen.insert(*it)).collect()
     }
 
     /// The variables of `assignment` without which one of the protections that it adds is gone.
@@ -136,18 +150,23 @@ fn parts_of(text: &str) -> impl Iterator<Item = &str> {
         .filter(move |it| (1..=MAX_WORD_BYTES).contains(&it.len()) && *it != text)
 }
 
-/// Adds the keys and short strings of a setting. A variable may select one, as in `index .stages (env "STAGE")`.
-fn collect_words<'v>(value: &'v Value, words: &mut BTreeSet<&'v str>) {
+/// Adds the keys and short strings of a setting. A variable may select one, as in `index .stages (env "STAGE")`. Each comes with
+/// the product of the sizes of the collections around it.
+fn collect_words<'v>(value: &'v Value, rank: usize, words: &mut Vec<(usize, &'v str)>) {
     match value {
         Value::String(text) if !text.contains('/') => {
-            words.extend(Some(text.as_str()).filter(|it| it.len() <= MAX_WORD_BYTES));
-            words.extend(parts_of(text));
+            let whole = Some(text.as_str()).filter(|it| it.len() <= MAX_WORD_BYTES);
+            words.extend(whole.into_iter().chain(parts_of(text)).map(|it| (rank, it)));
         }
-        Value::Array(items) => items.iter().for_each(|item| collect_words(item, words)),
+        Value::Array(items) => {
+            let rank = rank.saturating_mul(items.len());
+            items.iter().for_each(|it| collect_words(it, rank, words));
+        }
         Value::Object(members) => {
+            let rank = rank.saturating_mul(members.len());
             for (key, member) in members {
-                words.insert(key);
-                collect_words(member, words);
+                words.push((rank, key));
+                collect_words(member, rank, words);
             }
         }
         _ => {}

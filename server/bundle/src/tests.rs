@@ -341,6 +341,19 @@ fn a_template_that_looks_for_settings_and_finds_none_at_all_has_a_gap() {
 }
 
 #[test]
+fn a_function_that_only_krakend_has_hides_no_missing_input() {
+    let layout = Layout {
+        main: "krakend.tmpl".into(),
+        ..Layout::default()
+    };
+    let sources = StoredSources([].into());
+    let main = r#"{{ now | date "2006" }}{{ index . "auth" }}{{ include (print "a" ".json") }}"#;
+    let flexible = Flexible::load(&layout, main, &sources).expect("parsed");
+    let previewer = Previewer::new(&flexible, &sources, &BTreeMap::new(), &|_| None, false);
+    assert_eq!(previewer.expect("no secrets").missing_inputs().len(), 2);
+}
+
+#[test]
 fn a_secret_is_no_default_and_an_example_stays_in_the_preview() {
     let main =
         r#"{"p": "{{ (env "DB_PASS" | mustFromJson).password }}", "k": "{{ env "ROLES_KEY" }}"}"#;

@@ -387,8 +387,10 @@ impl<'a> Executor<'a> {
         dot: &Value,
     ) -> Result<Value> {
         let line = self.context.line;
-        let function = functions::find(name)
-            .ok_or_else(|| execution_error(format!("function `{name}` is not defined")))?;
+        // Parsing rejects unknown functions, and rendering the unsupported ones, unless it skips them.
+        let Some(function) = functions::find(name) else {
+            return Ok(Value::String("".into()));
+        };
         function.check_argument_count(name, arguments.len())?;
         let mut values = Vec::with_capacity(arguments.len());
         for operand in arguments.operands {

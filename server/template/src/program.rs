@@ -89,6 +89,7 @@ impl Program {
             .definitions
             .values()
             .find_map(|it| it.unsupported.clone())
+            .filter(|_| !options.skips_unsupported)
         {
             return Err(error);
         }

@@ -10,6 +10,8 @@ pub struct RenderOptions {
     /// Treats a value that is exactly a placeholder as the empty string in conditions, defaults,
     /// `eq` and `ne`. Rendering with and without this option shows both sides of a condition.
     pub placeholders_are_empty: bool,
+    /// Lets unsupported functions return the empty string. The text is then wrong, but shows which inputs are missing.
+    pub skips_unsupported: bool,
     pub timeout: Duration,
     pub max_output_bytes: usize,
 }
@@ -18,6 +20,7 @@ impl Default for RenderOptions {
     fn default() -> Self {
         Self {
             placeholders_are_empty: false,
+            skips_unsupported: false,
             timeout: Duration::from_secs(10),
             max_output_bytes: 16 << 20,
         }

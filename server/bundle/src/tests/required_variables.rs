@@ -157,3 +157,15 @@ fn a_variable_is_required_whichever_value_switches_a_protection_on() {
         );
     }
 }
+
+#[test]
+fn a_variable_is_required_in_a_project_too_large_to_try_every_word() {
+    let words: Vec<_> = (0..50).map(|it| format!("\"w{it:02}\"")).collect();
+    let main = format!(
+        r#"{{"name": "{{{{ repeat 1000000 "x" }}}}", "endpoints": [{{"endpoint": "/a", "extra_config": {{
+        {{{{ $stages := list {} }}}}{{{{ if has (env "STAGE") (slice $stages 49) }}}}"auth/validator": {{"alg": "HS256"}}{{{{ end }}}} }}}}]}}"#,
+        words.join(" ")
+    );
+    let required = publish(&main, &[]).expect("published").preview;
+    assert_eq!(required.required_on_nodes, Some(["STAGE".into()].into()));
+}

@@ -71,6 +71,6 @@ pub async fn render(
     let mut preview = previewer.finish(&text)?.with_context(|| {
         format!("{RENDERS_ONCE}, so variables may stand only in values, not in keys or unquoted in lists")
     })?;
-    preview.gaps = flexible.missing_settings();
+    preview.gaps = previewer.missing_inputs();
     Ok((preview, by))
 }
