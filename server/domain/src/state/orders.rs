@@ -1,9 +1,12 @@
 //! Which node is to serve what. Every change of an order takes a new generation, also the way back.
 
+use std::collections::BTreeSet;
+
 use super::{ClusterState, Transaction};
 use crate::rollout::Orders;
 use crate::{
-    Change, FleetName, Member, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout, VersionStatus,
+    Change, FleetName, MEMBERSHIP_LEVEL, Member, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout,
+    VersionStatus,
 };
 
 impl ClusterState {
@@ -66,6 +69,7 @@ impl Transaction<'_> {
         self.change_orders(fleet, |orders, generation| {
             orders.base.version = version;
             orders.base.generation = generation;
+            orders.base.restart = false;
             orders.nodes.clear();
         });
     }
@@ -136,19 +140,29 @@ impl Transaction<'_> {
             self.set_version_status(fleet, rollout.version, status);
         }
         let known = self.state.nodes.clone();
+        // Nodes that missed a restart, such as unreachable ones, would keep their old secrets. They get it with the fleet's order.
+        let is_restart = rollout.change == Change::Restart
+            && !is_back
+            && self.state.meta.feature_level >= MEMBERSHIP_LEVEL;
+        let ordered = rollout.batches.iter().flat_map(|it| &it.members);
+        let ordered = ordered.filter(|it| it.ordered.is_some());
+        let ordered: BTreeSet<_> = ordered.map(|it| it.id).collect();
         self.change_orders(fleet, |orders, generation| {
             let base = &mut orders.base;
-            base.version = if is_back {
+            let version = if is_back {
                 rollout.from
             } else {
                 rollout.version
             };
+            base.restart = is_restart || (base.restart && base.version == version);
+            base.version = version;
             base.generation = generation;
             base.gateway = gateway.or(base.gateway);
             let own = std::mem::take(&mut orders.nodes).into_iter();
             let same = own.filter(|(id, order)| {
                 (order.version, order.gateway) == (base.version, base.gateway)
                     && known.contains_key(id)
+                    && (!is_restart || ordered.contains(id))
             });
             orders.nodes = same.collect();
         });

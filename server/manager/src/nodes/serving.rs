@@ -50,7 +50,7 @@ impl ServingOffer {
         self.has_refused = true;
     }
 
-    /// For a node without a seat: its first version, and every way back.
+    /// For a node without a seat: its first version, every way back, and restarts.
     pub async fn update_waiter(&mut self, port: &NodePort, out: &Outgoing) -> Result<(), Status> {
         self.send(port, out).await?;
         let accepted = self.version.filter(|_| !self.has_refused);
@@ -89,6 +89,7 @@ impl ServingOffer {
         self.version = state
             .version(&self.fleet, order.version)
             .map(|it| (it.number, it.digest));
+        self.applied_order = (state.meta().epoch, order.generation);
         (self.knows_fleet_is_empty, self.has_refused) = (true, false);
         say(out, Out::Serving(desired)).await
     }
@@ -103,9 +104,11 @@ impl ServingOffer {
             None => order.version > 0 || !self.knows_fleet_is_empty,
             Some((number, _)) if self.has_refused => order.version != *number,
             Some((number, digest)) => {
+                let is_newer = (state.meta().epoch, order.generation) > self.applied_order;
+                let is_restart = order.restart && order.version == *number && is_newer;
                 order.version == base.version
                     && base.version > 0
-                    && !state.may_keep_version(&self.fleet, *number, digest)
+                    && (is_restart || !state.may_keep_version(&self.fleet, *number, digest))
             }
         };
         (self.is_understood && is_due).then_some(order)

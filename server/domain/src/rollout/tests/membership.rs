@@ -244,3 +244,26 @@ fn the_same_content_published_again_keeps_the_approval_of_its_rollout() {
     assert_eq!(world.rollout().phase, Phase::AwaitingApproval);
     assert_eq!(world.serving(), [3, 1, 1]);
 }
+
+#[test]
+fn a_node_that_missed_a_restart_gets_it_until_another_version_serves() {
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.run_well(60);
+    world.publish(2, How::default()).expect("published");
+    world.run_well(120);
+    world.set_state(0, NodeState::Unreachable);
+    let order = |world: &World| world.state.order(world.state.node(id(0)).expect("a node"));
+    let before = order(&world);
+    world.done(Command::BeginRollout {
+        fleet: fleet(),
+        gateway: None,
+        how: Box::default(),
+        by: "maria".into(),
+    });
+    world.run_well(300);
+    assert_eq!(world.rollout().phase, Phase::Complete);
+    assert!(order(&world).restart && order(&world).generation > before.generation);
+    world.publish(3, How::default()).expect("published");
+    world.run_well(300);
+    assert_eq!((order(&world).version, order(&world).restart), (3, false));
+}
