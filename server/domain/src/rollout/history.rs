@@ -41,6 +41,8 @@ pub struct History {
     pub(super) minutes: Vec<Packed>,
     /// Whether the whole fleet stands in for nodes that have no past.
     pub(super) is_borrowed: bool,
+    /// Whether it includes earlier versions, and so can only show how the switched nodes differ from the others.
+    pub(super) spans_versions: bool,
     pub(super) nodes: BTreeMap<NodeId, NodeHistory>,
     /// The whole fleet before the latest batch, and the part of all switched nodes in it. The difference is the old nodes.
     pub(super) fleet: Packed,
@@ -53,6 +55,12 @@ struct Reader<'a> {
     state: &'a ClusterState,
     rollout: &'a Rollout,
     live: Option<&'a LiveSteps>,
+}
+
+/// The times that count as the past.
+struct Periods {
+    ranges: Vec<Range<Millis>>,
+    spans_versions: bool,
 }
 
 /// A minute, and the parts of it that count.
@@ -95,6 +103,7 @@ impl History {
         };
         // Other nodes may have had the change since the rollout began, so a borrowed past ends there.
         let ends = [until_ms, reader.rollout.started_ms];
+        self.spans_versions |= reader.periods(until_ms).spans_versions;
         let [mut minutes, mut borrowed_minutes] = ends.map(|it| reader.minutes(it));
         // Nodes differ, so each must weigh about as much in the past as in the window.
         if !self.minutes.is_empty() {
@@ -152,7 +161,7 @@ impl NodeHistory {
 impl Reader<'_> {
     /// Newest first.
     fn minutes(&self, until_ms: Millis) -> Vec<Minute> {
-        let periods = self.periods_of_serving_version(until_ms);
+        let periods = self.periods(until_ms).ranges;
         let (mut minutes, mut requests) = (Vec::new(), 0);
         for age in 0..MAX_MINUTES {
             let start_ms = floor(until_ms, MINUTE_MS).saturating_sub(age * MINUTE_MS);
@@ -175,7 +184,7 @@ impl Reader<'_> {
 
     /// From the last change that reached all nodes, without the attempts that failed or were replaced. Right after that change, the
     /// versions before it count too: they still show a node's zone and clients.
-    fn periods_of_serving_version(&self, until_ms: Millis) -> Vec<Range<Millis>> {
+    fn periods(&self, until_ms: Millis) -> Periods {
         let (state, fleet) = (self.state, &self.rollout.fleet);
         let serving = state.version(fleet, self.rollout.from);
         let first_ms = serving.filter(|it| it.number > 1);
@@ -200,10 +209,11 @@ impl Reader<'_> {
         let clip = |it: &Range<Millis>| it.start.max(serving_since_ms)..it.end;
         let own: Vec<_> = periods.iter().map(clip).collect();
         let own_ms: u64 = own.iter().map(|it| it.end.saturating_sub(it.start)).sum();
-        if own_ms >= MIN_OWN_PAST_MS {
-            own
-        } else {
-            periods
+        let has_old_nodes = self.rollout.batches.len() > 1;
+        let spans_versions = own_ms < MIN_OWN_PAST_MS && has_old_nodes;
+        Periods {
+            ranges: if spans_versions { periods } else { own },
+            spans_versions,
         }
     }
 

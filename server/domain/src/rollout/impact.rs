@@ -24,6 +24,8 @@ pub struct EndpointImpact {
     pub backends: Vec<String>,
     /// Those of them that it calls no more.
     pub former_backends: Vec<String>,
+    /// The path under which the other version serves the same requests, so that the judge compares like with like.
+    pub also_counts_for: Option<String>,
 }
 
 pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
@@ -36,6 +38,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     has_cache: false,
     backends: Vec::new(),
     former_backends: Vec::new(),
+    also_counts_for: None,
 };
 
 impl Impact {
@@ -44,6 +47,17 @@ impl Impact {
         // Requests without a route come with any method.
         let any_method = || self.0.get(&(path.into(), String::new()));
         exact.or_else(any_method).unwrap_or(&UNKNOWN_IMPACT)
+    }
+
+    /// [`EndpointImpact::also_counts_for`] by path and method.
+    pub(super) fn aliases(&self) -> BTreeMap<(&str, &str), &str> {
+        let aliases = self.0.iter().filter_map(|((path, method), impact)| {
+            Some((
+                (path.as_str(), method.as_str()),
+                impact.also_counts_for.as_deref()?,
+            ))
+        });
+        aliases.collect()
     }
 
     /// The paths and methods of the endpoints that call each backend, by [`backend_key`].

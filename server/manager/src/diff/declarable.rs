@@ -1,6 +1,5 @@
 //! The changes that look like faults in traffic, so that their publisher can declare them: protections, limits and removed endpoints.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use krakend_api::DeclarableChange;
@@ -9,6 +8,7 @@ use krakend_domain::{EndpointPattern, Expectation};
 use serde_json::Value;
 
 use super::impact::{NormalizedDocument, backends};
+use super::routes::{EndpointKey, Predecessor, predecessors};
 use super::values::equal;
 
 /// A namespace, the finding when it begins to reject requests, and the one when it stops.
@@ -59,30 +59,37 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
     for (kind, what) in differences(&old.root, &new.root) {
         add(None, kind, what);
     }
-    let by_route = new.endpoints.iter().map(|(key, it)| (route(key), it));
-    let by_route: BTreeMap<_, _> = by_route.collect();
-    for (key, before) in &old.endpoints {
-        let endpoint = Some(EndpointPattern {
-            method: Some(key.1.clone()),
-            path: key.0.clone(),
-        });
-        let after = new.endpoints.get(key);
-        let changes = match after.or_else(|| by_route.get(&route(key)).copied()) {
-            None => vec![(Removed, "is removed".into())],
-            Some(after) => differences(before, after),
-        };
+    let mut add_all = |key: &EndpointKey, changes: Vec<(FindingKind, String)>| {
         for (kind, what) in changes {
-            add(endpoint.clone(), kind, what);
+            let (method, path) = (Some(key.1.clone()), key.0.clone());
+            add(Some(EndpointPattern { method, path }), kind, what);
+        }
+    };
+    let predecessors = predecessors(&old.endpoints, &new.endpoints);
+    for (key, before) in &old.endpoints {
+        let is_renamed = || {
+            predecessors
+                .values()
+                .any(|it| *it == Predecessor::Renamed(key))
+        };
+        match new.endpoints.get(key) {
+            Some(after) => add_all(key, differences(before, after)),
+            None if is_renamed() => {}
+            None => add_all(key, vec![(Removed, "is removed".into())]),
+        }
+    }
+    for (key, predecessor) in &predecessors {
+        let changes = |former| differences(&old.endpoints[former], &new.endpoints[*key]);
+        match *predecessor {
+            Predecessor::Renamed(former) => add_all(key, changes(former)),
+            Predecessor::Shadowed(wider) => {
+                let changes = changes(wider).into_iter();
+                let changes = changes.map(|(kind, what)| (kind, format!("{what} for {}", key.0)));
+                add_all(wider, changes.collect());
+            }
         }
     }
     found
-}
-
-/// A path and a method as clients see them, without the names of parameters.
-fn route((path, method): &(String, String)) -> (Vec<&str>, &str) {
-    let segments = path.split('/');
-    let segments = segments.map(|it| if it.starts_with('{') { "{}" } else { it });
-    (segments.collect(), method)
 }
 
 /// Sorted by finding.
@@ -176,5 +183,25 @@ mod tests {
             .collect();
         assert_eq!(found, [("removed:GET /orders", "GET /orders is removed")]);
         assert!(declarable(&document("/a/{id}"), &document("/a/{uid}")).is_empty());
+    }
+
+    #[test]
+    fn a_route_that_takes_over_requests_is_compared_with_the_one_that_had_them() {
+        let protected = json!({"endpoint": "/u/{id}", "extra_config": {"auth/validator": {}}});
+        let old = json!({"endpoints": [protected]});
+        for (new, description) in [
+            (
+                json!([{"endpoint": "/u/{uid}"}]),
+                "GET /u/{uid} loses auth/validator",
+            ),
+            (
+                json!([protected, {"endpoint": "/u/me"}, {"endpoint": "/v/me"}]),
+                "GET /u/{id} loses auth/validator for /u/me",
+            ),
+        ] {
+            let found = declarable(&old, &json!({"endpoints": new}));
+            let found: Vec<_> = found.iter().map(|it| &*it.description).collect();
+            assert_eq!(found, [description]);
+        }
     }
 }

@@ -9,6 +9,7 @@ use krakend_domain::{Change, EndpointImpact, Impact};
 use krakend_gateway::{NO_ROUTE, as_krakend_reads};
 use serde_json::{Map, Value};
 
+use super::routes::{Predecessor, predecessors};
 use super::values::equal;
 
 /// Keys that change no response.
@@ -90,12 +91,10 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
         backends_changed: !equal(&old.root["host"], &new.root["host"]),
         ..EndpointImpact::default()
     };
-    let mut impacts = BTreeMap::new();
-    for key in old.endpoints.keys().chain(new.endpoints.keys()) {
-        let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NOTHING));
+    let between = |before, after| {
         let [old_patterns, new_patterns] = [before, after].map(url_patterns);
         let former = old_patterns.iter().filter(|it| !new_patterns.contains(it));
-        let impact = EndpointImpact {
+        EndpointImpact {
             is_changed: of_root.is_changed || differs(before, after),
             is_added: before.is_null(),
             is_removed: after.is_null(),
@@ -106,8 +105,30 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
             has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
             former_backends: former.cloned().collect(),
             backends: [old_patterns, new_patterns].concat(),
-        };
-        impacts.insert(key.clone(), impact);
+            also_counts_for: None,
+        }
+    };
+    let mut impacts = BTreeMap::new();
+    for key in old.endpoints.keys().chain(new.endpoints.keys()) {
+        let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NOTHING));
+        impacts.insert(key.clone(), between(before, after));
+    }
+    for (key, predecessor) in predecessors(&old.endpoints, &new.endpoints) {
+        let (Predecessor::Renamed(former) | Predecessor::Shadowed(former)) = predecessor;
+        let change = between(&old.endpoints[former], &new.endpoints[key]);
+        if matches!(predecessor, Predecessor::Renamed(_)) {
+            let alias = EndpointImpact {
+                also_counts_for: Some(key.0.clone()),
+                ..EndpointImpact::default()
+            };
+            impacts.extend([(key.clone(), change), (former.clone(), alias)]);
+        } else {
+            impacts.entry(key.clone()).or_default().also_counts_for = Some(former.0.clone());
+            let wider = impacts.entry(former.clone()).or_default();
+            wider.is_changed = true;
+            wider.access_changed |= change.access_changed;
+            wider.limit_changed |= change.limit_changed;
+        }
     }
     let unrouted = EndpointImpact {
         is_changed: impacts.values().any(|it| it.is_removed) || !equal(&old.root, &new.root),
@@ -244,5 +265,25 @@ mod tests {
             flags(&unbundled, &unbundled, Change::Version),
             [true, true, false]
         );
+    }
+
+    #[test]
+    fn the_requests_of_a_renamed_or_shadowed_route_stay_together() {
+        let old = document();
+        for (paths, counted, judged) in [
+            (json!([{"endpoint": "/a/{x}"}]), "/a/{id}", "/a/{x}"),
+            (
+                json!([old["endpoints"][0], {"endpoint": "/a/me"}]),
+                "/a/me",
+                "/a/{id}",
+            ),
+        ] {
+            let mut new = document();
+            new["endpoints"] = paths;
+            let found = impact(&old, &new, Change::Version).0;
+            let of = |path: &str| &found[&(path.into(), "GET".into())];
+            assert_eq!(of(counted).also_counts_for.as_deref(), Some(judged));
+            assert!(of(judged).access_changed && !of(judged).is_added && !of(counted).is_removed);
+        }
     }
 }

@@ -6,6 +6,7 @@ mod endpoints;
 mod files;
 mod hider;
 mod impact;
+mod routes;
 mod text;
 mod values;
 

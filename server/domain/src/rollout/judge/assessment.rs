@@ -143,8 +143,13 @@ impl Series {
     pub fn has_past_incident(&self) -> bool {
         let (old, peers) = (self.old_total(), self.peers_past);
         let is_over = peers.has_odds(2.0, old) && peers.z_score(old) >= INCIDENT_Z;
-        let own = self.past_total();
-        is_over && !(own.has_odds(1.3, peers) && own.z_score(peers) >= SUPPORTING_Z)
+        is_over && !self.was_above_peers()
+    }
+
+    /// Whether the switched nodes had a higher share than the others before their switch.
+    pub fn was_above_peers(&self) -> bool {
+        let (own, peers) = (self.past_total(), self.peers_past);
+        own.has_odds(1.3, peers) && own.z_score(peers) >= SUPPORTING_Z
     }
 
     /// Whether clients have brought the cases with them: the old nodes lost many, or the switched ones had them before this batch.

@@ -142,7 +142,8 @@ fn measure(
     }
     let mut baseline_ms = old_ms.unwrap_or(lowest_ms);
     let mut series = exceeding(baseline_ms);
-    if let Some(past_ms) = past_ms.filter(|it| *it > baseline_ms && !series.has_past_incident()) {
+    let is_past_relevant = !series.past.is_empty() && !series.has_past_incident();
+    if let Some(past_ms) = past_ms.filter(|it| *it > baseline_ms && is_past_relevant) {
         (baseline_ms, series) = (past_ms, exceeding(past_ms));
     }
     let mut floor = tail_share(percentile);

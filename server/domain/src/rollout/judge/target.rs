@@ -27,6 +27,7 @@ pub(super) struct Statistics<'a> {
     fleet_past: Vec<Cells<'a>>,
     switched_past: Vec<Cells<'a>>,
     day: Vec<Cells<'a>>,
+    spans_versions: bool,
 }
 
 /// An endpoint or a backend that is judged.
@@ -61,8 +62,10 @@ impl<'a> Statistics<'a> {
             all: vec![Sides::default(); case.intervals.len()],
             warm: vec![Sides::default(); case.intervals.len()],
             past: vec![Vec::new(); case.history.minutes.len()],
+            spans_versions: case.history.spans_versions,
             ..Self::default()
         };
+        let aliases = case.impact.aliases();
         let mut found = BTreeMap::new();
         let mut add =
             |window: &'a Packed, slot: &dyn for<'s> Fn(&'s mut Self) -> &'s mut Vec<Cells<'a>>| {
@@ -72,8 +75,11 @@ impl<'a> Statistics<'a> {
                     } else {
                         cells.first
                     };
-                    let statistics = found.entry((first, cells.second));
-                    slot(statistics.or_insert_with(|| empty.clone())).push(cells);
+                    let alias = aliases.get(&(first, cells.second));
+                    for &first in [&first].into_iter().chain(alias) {
+                        let statistics = found.entry((first, cells.second));
+                        slot(statistics.or_insert_with(|| empty.clone())).push(cells);
+                    }
                 }
             };
         for (at, interval) in case.intervals.iter().enumerate() {
@@ -125,12 +131,21 @@ impl<'a> Statistics<'a> {
             old: share(&it.old),
             new: share(&it.new),
         };
-        Series {
+        let series = Series {
             intervals: intervals.iter().map(pair).collect(),
             past: self.past.iter().map(|it| share(it)).collect(),
             latest_past: share(&self.switched_past),
             peers_past: share(&self.fleet_past) - share(&self.switched_past),
+        };
+        // A share that all nodes had may be that of an earlier version.
+        if self.spans_versions && !series.was_above_peers() {
+            let intervals = series.intervals;
+            return Series {
+                intervals,
+                ..Series::default()
+            };
         }
+        series
     }
 
     pub fn of_day(&self, metric: Metric<'_>) -> Share {

@@ -341,18 +341,63 @@ fn a_moved_backend_is_compared_with_the_one_that_it_replaces() {
     }
 }
 
-#[test]
-fn a_rollout_right_after_another_still_knows_the_canary_s_past() {
-    let traffic = |at, _| with_status(401, if at == 0 { 40 } else { 0 });
+/// Publishes v2, and v3 as soon as that has completed.
+fn back_to_back(traffic: impl Fn(usize, u64) -> Traffic) -> World {
     let mut world = World::new(3, Some(canary_of_one()));
-    world.run_each(180, traffic);
+    world.run_each(180, &traffic);
     for content in [2, 3] {
         world.publish(content, How::default()).expect("published");
         for _ in 0..30 {
             if world.rollout().is_under_way() {
-                world.run_each(10, traffic);
+                world.run_each(10, &traffic);
             }
         }
-        ends(&world, Phase::Complete, "");
     }
+    world
+}
+
+#[test]
+fn a_rollout_right_after_another_still_knows_the_canary_s_past() {
+    for odd in [with_status(401, 40), taking(400.0)] {
+        let world = back_to_back(|at, _| if at == 0 { odd.clone() } else { taking(10.0) });
+        ends(&world, Phase::Complete, "");
+        assert_eq!(world.rollout().from, 2);
+    }
+}
+
+#[test]
+fn the_version_before_the_last_excuses_nothing() {
+    for (good, bad) in [
+        (with_status(401, 3), with_status(401, 0)),
+        (taking(10.0), taking(900.0)),
+    ] {
+        let world = back_to_back(|_, version| if version == 2 { &good } else { &bad }.clone());
+        assert_eq!(
+            (world.rollout().from, world.rollout().phase),
+            (2, Phase::RolledBack)
+        );
+    }
+}
+
+#[test]
+fn a_renamed_route_is_compared_with_its_former_name() {
+    let mut impact = orders(EndpointImpact {
+        also_counts_for: Some("/renamed".into()),
+        ..EndpointImpact::default()
+    });
+    let changed = EndpointImpact {
+        is_changed: true,
+        ..EndpointImpact::default()
+    };
+    impact.0.insert(("/renamed".into(), "GET".into()), changed);
+    let traffic = |_, version| match version {
+        1 => with_status(500, 0),
+        _ => Traffic::of(&[("/renamed", 200, 160), ("/renamed", 500, 40)]),
+    };
+    let world = rolled_out(2, impact, traffic);
+    ends(
+        &world,
+        Phase::RolledBack,
+        "endpoint GET /renamed: 20 % fail",
+    );
 }
