@@ -172,6 +172,11 @@ fn check_rendering(helm: &Helm) -> Result<()> {
         managers(&[])? == managers(&["--set", "fleets.shop.replicas=1"])?,
         "a new fleet would restart the managers"
     );
+    let with_dollar = managers(&["--set", "managers.settings.name=$(A)"])?;
+    ensure!(
+        with_dollar.contains("\"$$(A)\"") && with_dollar.contains("\"$(POD_NAME)."),
+        "only the user's settings must be escaped from Kubernetes' expansion"
+    );
 
     for (assignment, expected) in INVALID_VALUES {
         let Err(error) = helm.render(minimal, &["--set", assignment]) else {

@@ -85,8 +85,8 @@ labels:
 {{- $items = list (include "krakend.scalar" $value) }}
 {{- end }}
 - name: {{ $.prefix }}_{{ upper $key }}
-  {{- /* Kubernetes reads $$ as $, and $(NAME) as a reference. */}}
-  value: {{ join "," $items | replace "$" "$$" | quote }}
+  {{- /* Kubernetes reads $$ as $, and $(NAME) as a reference, which only the defaults mean. */}}
+  value: {{ join "," $items | replace "$" (ternary "$$" "$" (hasKey $.overrides $key)) | quote }}
 {{- end }}
 {{- end }}
 
