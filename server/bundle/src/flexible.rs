@@ -39,6 +39,12 @@ impl FlexibleError {
         matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::UnsupportedFunction(_)))
     }
 
+    /// Whether other values of the variables could avoid it.
+    pub(crate) fn depends_on_values(&self) -> bool {
+        self.falls_back_to_raw_file()
+            || matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::UnusableText(_)))
+    }
+
     /// Whether KrakenD fails in the same way, and then reads the file without rendering it.
     pub fn falls_back_to_raw_file(&self) -> bool {
         matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::Syntax(_) | ErrorKind::Execution(_)))

@@ -257,7 +257,7 @@ impl<'p> Previewer<'p> {
                 Ok(preview) if !matches!(first, Some(Ok(_))) => first = Some(Ok(preview)),
                 Ok(_) => {}
                 // A limit or an unsupported function would end every attempt alike.
-                Err(PreviewError::Render(error)) if !error.falls_back_to_raw_file() => {
+                Err(PreviewError::Render(error)) if !error.depends_on_values() => {
                     return Err(error.into());
                 }
                 Err(error) => drop(first.get_or_insert(Err(error))),

@@ -354,6 +354,14 @@ fn a_function_that_only_krakend_has_hides_no_missing_input() {
 }
 
 #[test]
+fn a_template_that_only_this_renderer_fails_is_not_served_unrendered() {
+    let Err(PreviewError::Render(error)) = publish(r#"{"a": "{{ trunc 1 `é` }}"}"#, &[]) else {
+        panic!("half a character was rendered");
+    };
+    assert!(!error.falls_back_to_raw_file());
+}
+
+#[test]
 fn a_secret_is_no_default_and_an_example_stays_in_the_preview() {
     let main =
         r#"{"p": "{{ (env "DB_PASS" | mustFromJson).password }}", "k": "{{ env "ROLES_KEY" }}"}"#;

@@ -119,7 +119,7 @@ impl<'a> Context<'a> {
     }
 
     pub fn read_partial(&mut self, name: &str) -> Result<String> {
-        let text = self.host.include(name).map_err(execution_error)?;
+        let text = self.host.include(name).map_err(ErrorKind::UnusableText)?;
         if text.is_none() {
             self.budget.allocate(name.len())?;
             let missing = MissingInclude {

@@ -44,6 +44,9 @@ pub enum ErrorKind {
     /// An action failed while rendering.
     #[error("{0}")]
     Execution(String),
+    /// Go would go on, but this crate holds only UTF-8 and reads only what its host allows.
+    #[error("{0}")]
+    UnusableText(String),
     /// The template exceeded a bound on time, depth or size. The message names the bound.
     #[error("{0}")]
     Limit(String),

@@ -6,7 +6,7 @@ use super::Parameter::{Any, Int, Text};
 use super::lists::string_list;
 use super::{Call, Function};
 use crate::budget::{self, BoundedString};
-use crate::error::{Result, execution_error};
+use crate::error::{ErrorKind, Result, execution_error};
 use crate::format;
 use crate::value::{ElementType, Value};
 
@@ -88,7 +88,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// Go's strings hold any bytes. Ours hold UTF-8, because they end up in a JSON document.
 pub(super) fn utf8_text(bytes: &[u8]) -> Result<Value> {
     let text = str::from_utf8(bytes).map_err(|_| {
-        execution_error("the result is not valid UTF-8; it is binary or splits a character")
+        ErrorKind::UnusableText(
+            "the result is not valid UTF-8; it is binary or splits a character".into(),
+        )
     })?;
     Ok(text.into())
 }

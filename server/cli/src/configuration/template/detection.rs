@@ -42,16 +42,15 @@ pub(super) fn is_certainly_template(main: &str, text: &str) -> bool {
     main.ends_with(".tmpl") || (text.contains("{{") && Format::of_path(main).parse(text).is_err())
 }
 
-/// Whether a file that is published without its directory is rendered as a template. Nodes can render a valid document themselves,
-/// unless it needs other files, or its conversion to JSON changes its actions.
+/// Whether a file that is published without its directory is rendered as a template. Without `FC_ENABLE`, a valid document is
+/// left to the nodes, unless its conversion to JSON changes its actions.
 pub fn is_single_template(main: &str, text: &str) -> bool {
     let is_escaped =
         Format::of_path(main) != Format::Json && actions(text).any(|it| it.contains('"'));
-    let may_need_files = actions(text).any(|it| !prints_variable(it));
     is_certainly_template(main, text)
         || has_commented_actions(main, text)
-        || (is_escaped && (Layout::is_enabled() || reads_variables(text)))
-        || (may_need_files && Layout::is_enabled())
+        || (is_escaped && reads_variables(text))
+        || (Layout::is_enabled() && actions(text).next().is_some())
 }
 
 /// Whether the main file of a directory is rendered.
