@@ -115,16 +115,10 @@ fn names(labels: &[Label]) -> Vec<String> {
     )
 }
 
-/// A cancelled call has no response either, and `return_error_details` turns a failure into an incomplete one.
+/// `return_error_details` turns a failure into an incomplete response. `concurrent_calls` cancels the slower calls, which is no failure.
 fn has_failed(labels: &[Label]) -> bool {
-    let signs = [
-        ("error", "true"),
-        ("canceled", "true"),
-        ("complete", "false"),
-    ];
-    signs
-        .iter()
-        .any(|(name, sign)| value(labels, name) == *sign)
+    let is_incomplete = value(labels, "complete") == "false";
+    value(labels, "error") == "true" || (is_incomplete && value(labels, "canceled") != "true")
 }
 
 fn value<'a>(labels: &'a [Label], name: &str) -> &'a str {
@@ -187,11 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_call_has_failed() {
-        let label = |value: &str| Label {
-            name: "complete".into(),
-            value: value.into(),
+    fn an_incomplete_call_has_failed_unless_it_was_cancelled() {
+        let failed = |complete: &str, canceled: &str| {
+            let labels = [("complete", complete), ("canceled", canceled)];
+            has_failed(&labels.map(|(name, value)| Label {
+                name: name.into(),
+                value: value.into(),
+            }))
         };
-        assert!(has_failed(&[label("false")]) && !has_failed(&[label("true")]));
+        assert!(failed("false", "false") && !failed("true", "false") && !failed("false", "true"));
     }
 }
