@@ -57,7 +57,9 @@ impl Rollout {
 
     /// A drained member of the first batch gets no requests to be judged by. It is named only if another node can take its place.
     pub(super) fn drained_canary(&self, state: &ClusterState) -> Option<NodeId> {
-        let first = self.batches.first().filter(|it| !it.passed)?;
+        // During the preparation it would join again, and the new plan would choose it again by its name or label.
+        let is_open = |it: &&Batch| !it.passed && self.phase != Phase::Preparing;
+        let first = self.batches.first().filter(is_open)?;
         let drained = first.members().find(|it| state.draining(it.id).is_some())?;
         let needed = if first.members().count() == 1 { 1 } else { 2 };
         let spares = self

@@ -267,3 +267,24 @@ fn a_node_that_missed_a_restart_gets_it_until_another_version_serves() {
     world.run_well(300);
     assert_eq!((order(&world).version, order(&world).restart), (3, false));
 }
+
+#[test]
+fn a_drained_node_that_is_named_as_the_canary_is_replaced() {
+    let policy = Policy {
+        canary: Some("name:gw-0000".parse().expect("a canary")),
+        ..canary_of_one()
+    };
+    let mut world = World::new(4, Some(policy));
+    world.run_well(60);
+    world.done(Command::DrainNode {
+        node_id: id(0),
+        draining: true,
+        by: "maria".into(),
+    });
+    world.publish(2, How::default()).expect("published");
+    world.run_well(200);
+    assert_eq!(
+        (world.rollout().phase, world.switched()),
+        (Phase::Complete, 4)
+    );
+}
