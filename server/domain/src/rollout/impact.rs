@@ -13,6 +13,8 @@ pub struct EndpointImpact {
     pub is_changed: bool,
     pub is_added: bool,
     pub is_removed: bool,
+    /// An added endpoint takes some of its requests.
+    pub is_shadowed: bool,
     /// Something that can reject a request with 401 or 403 differs.
     pub access_changed: bool,
     /// A rate limit differs, so that fewer 429 cannot be put down to a refilled quota.
@@ -32,6 +34,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     is_changed: true,
     is_added: false,
     is_removed: false,
+    is_shadowed: false,
     access_changed: true,
     limit_changed: true,
     backends_changed: true,

@@ -124,6 +124,11 @@ pub enum Reason {
         new: Share,
         old: Share,
     },
+    /// The old nodes have served so many requests for an endpoint that the change removes.
+    RemovedInUse {
+        of: Subject,
+        requests: u64,
+    },
 }
 
 impl Reason {
@@ -137,6 +142,7 @@ impl Reason {
             Self::Errors { .. } => "errors",
             Self::ClientErrors { .. } => "client-errors",
             Self::Redirects { .. } => "redirects",
+            Self::RemovedInUse { .. } => "removed",
             Self::RejectionsGone { .. } => "rejections-gone",
             Self::Slow { .. } | Self::SlowPercentile { .. } => "slow",
             Self::CheckFailed { .. } => "check-failed",
@@ -169,6 +175,7 @@ impl Reason {
             Self::Errors { of, .. }
             | Self::ClientErrors { of, .. }
             | Self::Redirects { of, .. }
+            | Self::RemovedInUse { of, .. }
             | Self::RejectionsGone { of, .. }
             | Self::Slow { of, .. }
             | Self::SlowPercentile { of, .. } => Some(of),
@@ -214,6 +221,7 @@ impl Reason {
         match self {
             Self::SlowPercentile { .. }
             | Self::Redirects { .. }
+            | Self::RemovedInUse { .. }
             | Self::CheckFailed { .. }
             | Self::CheckUnreachable { .. } => super::JUDGE_LEVEL,
             _ => super::ROLLOUT_LEVEL,
@@ -327,6 +335,10 @@ impl fmt::Display for Reason {
                 f,
                 "memory on {} grew from {from_mib} to {to_mib} MiB; without the change a node uses {old_mib} MiB",
                 node.name
+            ),
+            Self::RemovedInUse { of, requests } => write!(
+                f,
+                "{of} is removed, but the old nodes served {requests} requests for it"
             ),
             Self::NoTraffic { node, others } => write!(
                 f,

@@ -105,7 +105,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
             has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
             former_backends: former.cloned().collect(),
             backends: [old_patterns, new_patterns].concat(),
-            also_counts_for: None,
+            ..EndpointImpact::default()
         }
     };
     let mut impacts = BTreeMap::new();
@@ -126,6 +126,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
             impacts.entry(key.clone()).or_default().also_counts_for = Some(former.0.clone());
             let wider = impacts.entry(former.clone()).or_default();
             wider.is_changed = true;
+            wider.is_shadowed = true;
             wider.access_changed |= change.access_changed;
             wider.limit_changed |= change.limit_changed;
         }

@@ -43,7 +43,7 @@ pub enum Verdict {
     Undecided,
     /// Counts at once.
     Worse(Reason),
-    /// A node has no requests, which counts at the window's end.
+    /// A node has no requests, or none for a removed endpoint that others serve, which counts at the window's end.
     Idle(Reason),
     /// Both sides fail, which counts at the window's end.
     Outage(Reason),
@@ -209,6 +209,8 @@ fn verdict(case: &Case<'_>, endpoints: &[Target<'_>], findings: &Findings, quiet
     } else if case.intervals.is_empty() {
         Verdict::Unheard
     } else if let Some((reason, Certainty::Confirmed)) = idle {
+        Verdict::Idle(reason)
+    } else if let Some(reason) = statuses::removed_in_use(case, endpoints) {
         Verdict::Idle(reason)
     } else if let Some(reason) = statuses::outage(case, endpoints).filter(is_new) {
         Verdict::Outage(reason)

@@ -14,6 +14,8 @@ const CLIENT_ERROR_ODDS: f64 = 1.8;
 const REDIRECT_MARGIN: f64 = 0.2;
 /// Rejections are gone when they fall to a fifth.
 const GONE_ODDS: f64 = 5.0;
+/// A new route takes only some of an endpoint's requests, and so only some of its rejections.
+const PARTLY_GONE_ODDS: f64 = 1.5;
 /// Fewer can be a single client that has mended its token.
 const GONE_MARGIN: f64 = 0.003;
 /// However much a cold cache may explain, it does not excuse more failures than this.
@@ -283,8 +285,18 @@ pub(super) fn rejections_gone(case: &Case<'_>, targets: &[Target<'_>], findings:
         starts_at_switch: true,
     };
     for target in targets {
-        let kinds: [(bool, &[u64]); 2] = [
+        let threshold = Threshold {
+            odds: if target.impact.is_shadowed {
+                PARTLY_GONE_ODDS
+            } else {
+                GONE_ODDS
+            },
+            ..threshold
+        };
+        // Lost roles end the 403 and leave the 401.
+        let kinds: [(bool, &[u64]); 3] = [
             (target.impact.access_changed, &[401, 403]),
+            (target.impact.access_changed, &[403]),
             (target.impact.limit_changed, &[429]),
         ];
         for (_, statuses) in kinds.into_iter().filter(|it| it.0) {
@@ -301,6 +313,21 @@ pub(super) fn rejections_gone(case: &Case<'_>, targets: &[Target<'_>], findings:
             }
         }
     }
+}
+
+/// An undeclared removal that only clients of the old nodes would notice, as with sticky connections.
+pub(super) fn removed_in_use(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason> {
+    if case.state.meta().feature_level < JUDGE_LEVEL {
+        return None;
+    }
+    let mut removed = targets.iter().filter(|it| it.impact.is_removed);
+    removed.find_map(|target| {
+        let kinds = [FindingKind::Removed, FindingKind::ClientErrors];
+        let is_expected = kinds.into_iter().any(|it| target.is_expected(case, it));
+        let series = target.statistics.series(&of_statuses(|it| it < 400));
+        let (of, requests) = (target.subject.clone(), series.old_total().some);
+        (requests >= MIN_FAILURES && !is_expected).then_some(Reason::RemovedInUse { of, requests })
+    })
 }
 
 /// Whether both sides fail now, and did not before. Endpoints that failed all along are no outage.

@@ -267,7 +267,7 @@ fn errors_of_other_nodes_excuse_only_as_many_4xx() {
     let traffic = |at, version| match (at, version) {
         (0, 2) => with_status(400, 200),
         (0, _) => with_status(500, 0),
-        _ => with_status(500, 40),
+        _ => with_status(500, 160),
     };
     let world = rolled_out(3, Impact::default(), traffic);
     ends(
@@ -400,4 +400,31 @@ fn a_renamed_route_is_compared_with_its_former_name() {
         Phase::RolledBack,
         "endpoint GET /renamed: 20 % fail",
     );
+}
+
+#[test]
+fn lost_roles_show_beside_the_tokens_that_are_still_rejected() {
+    let traffic = |_, version| {
+        let forbidden = if version == 1 { 403 } else { 200 };
+        let counts = [(200, 100), (401, 30), (forbidden, 40)];
+        Traffic::of(&counts.map(|(status, count)| ("/orders", status, count)))
+    };
+    ends(
+        &rolled_out(2, Impact::default(), traffic),
+        Phase::RolledBack,
+        "endpoint GET /orders: 0 %",
+    );
+}
+
+#[test]
+fn a_removed_endpoint_counts_although_its_clients_reach_only_old_nodes() {
+    let impact = orders(EndpointImpact {
+        is_changed: true,
+        is_removed: true,
+        ..EndpointImpact::default()
+    });
+    let traffic = |at, _| Traffic::of(&[("/users", 200, 50), ("/orders", 200, at as u64)]);
+    let mut world = rolled_out(2, impact, traffic);
+    ends(&world, Phase::RolledBack, "endpoint GET /orders is removed");
+    world.fail_over();
 }
