@@ -63,6 +63,9 @@ impl<'a> Context<'a> {
     pub fn locate(&self, kind: ErrorKind) -> TemplateError {
         let kind = match kind {
             ErrorKind::Execution(message) => ErrorKind::Execution(self.secrets.redact(&message)),
+            ErrorKind::UnusableText(message) => {
+                ErrorKind::UnusableText(self.secrets.redact(&message))
+            }
             // The other messages contain no values.
             other => other,
         };

@@ -101,6 +101,9 @@ impl Function {
         });
         let value = result.map_err(|error| match error {
             ErrorKind::Execution(message) => execution_error(format!("`{name}`: {message}")),
+            ErrorKind::UnusableText(message) => {
+                ErrorKind::UnusableText(format!("`{name}`: {message}"))
+            }
             other => other,
         })?;
         let mut new_strings = Vec::new();
