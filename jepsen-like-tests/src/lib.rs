@@ -18,7 +18,6 @@ pub mod log_lines;
 pub mod managers;
 pub mod nodes;
 pub mod options;
-pub mod ports;
 pub mod process;
 pub mod report;
 pub mod robustness;
@@ -32,3 +31,5 @@ pub mod wait;
 pub use options::{Gateway, Options};
 pub use report::Report;
 pub use scenario::{run_interactively, run_once};
+
+pub use krakend_test_ports as ports;

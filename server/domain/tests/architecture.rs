@@ -32,7 +32,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Folder and names of the dependencies of each crate, dev-dependencies left out.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 24] = [
+    const CRATES: [&str; 25] = [
         "server/domain",
         "server/api",
         "server/log",
@@ -54,6 +54,7 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         "server/manager",
         "server/bench",
         "server/judge-bench",
+        "server/test-ports",
         "web",
         "jepsen-like-tests",
         "deploy/xtask",
@@ -140,7 +141,8 @@ fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() 
         names
     };
     assert_eq!(ours("web"), ["krakend-api"]);
-    assert!(ours("jepsen-like-tests").is_empty());
+    assert_eq!(ours("jepsen-like-tests"), ["krakend-test-ports"]);
+    assert!(ours("server/test-ports").is_empty());
     assert!(ours("web/build").is_empty());
     assert_eq!(ours("deploy/xtask"), ["krakend-web-build"]);
     let helpers = [

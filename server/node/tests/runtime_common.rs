@@ -219,8 +219,9 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
         let backend = Backend::start().await;
         let running = Running::start_as(gateway.clone(), Moves::Everything).await;
         let free = || async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            (listener.local_addr().expect("an address").port(), listener)
+            let port = krakend_test_ports::reserve();
+            let listener = TcpListener::bind(("127.0.0.1", port)).await;
+            (port, listener.expect("a port"))
         };
         let on = |port: u16| json!({"port": port, "listen_ip": "127.0.0.1"});
         let (first, _) = free().await;

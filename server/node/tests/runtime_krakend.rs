@@ -287,11 +287,6 @@ fn with_listeners(backend: &Backend, version: &str, extra: &serde_json::Value) -
     serde_json::to_vec(&document).expect("JSON")
 }
 
-fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("an address").port()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deaths() {
     let Some(program) = krakend_program() else {
@@ -299,7 +294,11 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
     };
     let backend = Backend::start().await;
     let running = Running::start(RuntimeChoice::Krakend(program)).await;
-    let ports = [free_port(), free_port(), free_port()];
+    let ports = [
+        krakend_test_ports::reserve(),
+        krakend_test_ports::reserve(),
+        krakend_test_ports::reserve(),
+    ];
     let extra = serde_json::json!({
         "telemetry/opentelemetry": {"exporters": {"prometheus": [{"name": "mine", "port": ports[0]}]}},
         "github_com/devopsfaith/krakend-opencensus": {"exporters": {"prometheus": {"port": ports[1]}}},
@@ -389,7 +388,7 @@ async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death()
     };
     let backend = Backend::start().await;
     let running = Running::start(RuntimeChoice::Krakend(program)).await;
-    let port = free_port();
+    let port = krakend_test_ports::reserve();
     let extra = serde_json::json!({
         "auth/revoker": {"N": 1000, "P": 0.0001, "hash_name": "optimal", "TTL": 60, "port": port, "token_keys": ["jti"]},
     });

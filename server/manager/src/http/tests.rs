@@ -1,11 +1,6 @@
 //! Requests to a whole manager in this process, past its ports.
 
-use std::{
-    future::Future,
-    net::{TcpListener, UdpSocket},
-    sync::Arc,
-    time::Duration,
-};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -54,17 +49,6 @@ pub async fn until(what: &str, seen: impl Fn() -> bool) {
     soon(what, looking).await;
 }
 
-/// One that gossip can tell others: free on TCP and UDP a moment ago.
-fn free_port() -> u16 {
-    loop {
-        let taken = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-        let address = taken.expect("a port");
-        if UdpSocket::bind(address).is_ok() {
-            return address.port();
-        }
-    }
-}
-
 impl Manager {
     pub async fn start() -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -73,7 +57,7 @@ impl Manager {
         let text = format!(
             "advertise: 127.0.0.1\ndata_dir: {}\nlisten_http: 127.0.0.1:0\nlisten_nodes: 127.0.0.1:{}\nlisten_managers: 127.0.0.1:0\n",
             data.display(),
-            free_port()
+            krakend_test_ports::reserve()
         );
         std::fs::write(&file, text).expect("written");
         let none = std::iter::empty();

@@ -32,7 +32,7 @@ async fn moving(kind: RuntimeChoice) -> (Running, serde_json::Value) {
 
 /// Free once the listener is dropped.
 fn taken_port() -> (TcpListener, u16) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = listener.local_addr().expect("an address").port();
+    let port = krakend_test_ports::reserve();
+    let listener = TcpListener::bind(("127.0.0.1", port)).expect("a port");
     (listener, port)
 }

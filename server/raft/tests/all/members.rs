@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use crate::support::*;
 use krakend_domain::{Command, FEATURE_LEVEL};
 use krakend_raft::{ChangeError, FormError, GroupHandle, SnapshotSettings};
-use tokio::net::TcpListener;
 
 async fn until(what: &str, mut seen: impl FnMut() -> bool) {
     let limit = soon();
@@ -284,9 +283,7 @@ async fn managers_that_all_moved_find_each_other_again() {
         manager.crash().await;
     }
     for manager in &mut managers {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        manager.address = listener.local_addr().unwrap().to_string();
-        drop(listener);
+        manager.address = reserved_address();
         manager.start().await;
     }
     // Each knows one other's new address, and learns the third from that one.

@@ -32,6 +32,10 @@ pub fn soon() -> Instant {
     Instant::now() + PATIENCE
 }
 
+pub fn reserved_address() -> String {
+    format!("127.0.0.1:{}", krakend_test_ports::reserve())
+}
+
 pub struct Manager {
     pub dir: TempDir,
     pub address: String,
@@ -54,11 +58,9 @@ struct Running {
 impl Manager {
     /// Reserves a port and a directory; starts nothing.
     pub async fn new() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
         Self {
             dir: tempfile::tempdir().unwrap(),
-            address,
+            address: reserved_address(),
             snapshots: SnapshotSettings::default(),
             fault: SyncFault::default(),
             timers: Timers::lan(),

@@ -84,9 +84,7 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_revokes_tokens_of_a_krakend_revokes_the_engines() {
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = free.local_addr().unwrap().port();
-        drop(free);
+        let port = krakend_test_ports::reserve();
         let guarded = json!({
             "endpoint": "/a",
             "backend": [{"url_pattern": "/", "host": ["http://127.0.0.1:10"]}],

@@ -1,4 +1,6 @@
-//! Free ports on loopback.
+//! Reserves loopback ports for tests that bind them later, or again after a restart.
+//!
+//! Binding port 0 and closing the socket reserves nothing: the kernel may give that port to any other connection meanwhile.
 
 use std::{
     collections::BTreeMap,
@@ -53,6 +55,14 @@ pub fn free(count: usize) -> Result<Vec<u16>> {
         );
     }
     Ok(held.iter().map(|(port, _, _)| *port).collect())
+}
+
+/// One reserved port.
+///
+/// # Panics
+/// Where [`free`] fails.
+pub fn reserve() -> u16 {
+    free(1).expect("a free port")[0]
 }
 
 /// Nothing where another process has the port, or another user the file.
