@@ -296,6 +296,19 @@ impl Crowd {
         Ok(self.list(0).await?.0)
     }
 
+    /// Retries, because the read is linearizable and a manager that was cut off needs time to find the leader again.
+    async fn events(&self) -> Result<Value> {
+        wait::until("the first manager lists the events", WITHIN, async || {
+            let request = Ask::get("/v1/events?history=true&limit=1000");
+            let reply = self.clients.send(0, request, LOOK).await;
+            Ok(match reply.json() {
+                Some(list) => wait::Seen::Yes(list),
+                None => wait::Seen::No(format!("{:?}", reply.outcome())),
+            })
+        })
+        .await
+    }
+
     async fn told(
         &self,
         since: u64,
@@ -317,9 +330,7 @@ impl Crowd {
             fates.len(),
             self.size.nodes
         );
-        let ask = Ask::get("/v1/events?history=true&limit=1000");
-        let list = self.clients.send(0, ask, LOOK).await.json();
-        let list = list.context("no events")?;
+        let list = self.events().await?;
         let events = list["events"].as_array().context("no events")?;
         let mut told: Vec<_> = events.iter().filter_map(Told::read).collect();
         told.reverse();
