@@ -181,6 +181,52 @@ fn the_link_takes_krakends_commands_and_exits_with_its_codes() -> Result<()> {
 }
 
 #[test]
+fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
+    let project = Project::new()?;
+    let allowed = json!({
+        "proxy": {"max_payload": 1024},
+        "qos/ratelimit/router": {"client_max_rate": 5, "strategy": "ip"},
+    });
+    let mut document = project.document(&allowed);
+    document["extra_config"] = json!({
+        "router": {"disable_gzip": true},
+        "security/http": {"hpkp_public_key": "pin"},
+    });
+    project.write("allowed.json", document)?;
+    let output = project.krakend("check -l -c allowed.json", &[], 0)?;
+    ensure!(output.matches("Enterprise").count() == 2, "{output}");
+    let unknown = json!({"proxy": {"colour": "red"}});
+    project.write("unknown.json", project.document(&unknown))?;
+    project.krakend("check -l -c unknown.json", &[], 1)?;
+    Ok(())
+}
+
+#[test]
+fn check_uses_the_gateway_that_will_serve_the_file() -> Result<()> {
+    let project = Project::new()?;
+    let script = json!({"modifier/lua-proxy": {"pre": "for i=1,2 do goto c; ::c:: end"}});
+    project.write("real.json", project.document(&script))?;
+    project.write("bad.json", json!({"version": 3, "timeout": "soon"}))?;
+    let output = project.krakend("check -c real.json", &[], 1)?;
+    ensure!(output.contains("add `--gateway krakend`"), "{output}");
+    let Some(real) = find_krakend() else {
+        common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
+        return Ok(());
+    };
+    std::fs::create_dir(project.path("real"))?;
+    std::os::unix::fs::symlink(real, project.path("real/krakend"))?;
+    // The link comes first.
+    let path = format!("{0}:{0}/real", project.dir.path().display());
+    for gateway in ["krakend", "auto"] {
+        let environment = [("PATH", path.as_str()), ("KRAKEND_NODE_GATEWAY", gateway)];
+        project.krakend("check -c real.json", &environment, 0)?;
+        let output = project.krakend("check -c bad.json", &environment, 1)?;
+        ensure!(!output.contains("gateway-candidate"), "{output}");
+    }
+    Ok(())
+}
+
+#[test]
 fn check_compiles_named_scripts_and_only_warns_of_missing_files() -> Result<()> {
     let project = Project::new()?;
     let lua = json!({"modifier/lua-proxy": {"sources": ["tag.lua"], "pre": "tag()"}});
@@ -334,4 +380,28 @@ fn migrate_rewrites_a_file_in_place_without_a_manager_and_says_what_changed() ->
     project
         .krakend("check --strict -c krakend.yml", &[], 0)
         .map(drop)
+}
+
+#[tokio::test]
+async fn a_reload_reads_a_changed_script_although_the_document_is_the_same() -> Result<()> {
+    let project = Project::new()?;
+    let extra = json!({"modifier/lua-endpoint": {"sources": ["guard.lua"], "pre": "guard()"}});
+    project.write("krakend.json", project.document(&extra))?;
+    for gateway in gateways() {
+        project.write("guard.lua", "function guard() end")?;
+        let line = format!("run {gateway} -c krakend.json");
+        let process = project.start(&line, &[]).await?;
+        ensure!(project.status(Ask::get("/a")).await? == 200, "{gateway}");
+        project.write("guard.lua", "function guard() custom_error('no', 401) end")?;
+        kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
+        until("the new script refuses", LIMIT, || async {
+            Ok(match project.status(Ask::get("/a")).await? {
+                401 => Seen::Yes(()),
+                _ => Seen::No(project.log()),
+            })
+        })
+        .await?;
+        stop(process).await?;
+    }
+    Ok(())
 }

@@ -64,7 +64,7 @@ fn report(walk: &mut Walk, base: &str, notes: Notes) {
             Weight::Broken | Weight::Error | Weight::Lack => {
                 walk.error("bad-file", pointer, note.message)
             }
-            Weight::Ignored | Weight::Doubt | Weight::Warning => {
+            Weight::Ignored | Weight::Doubt | Weight::Warning | Weight::UnknownOption => {
                 walk.warn_at_value("bad-file", pointer, note.message)
             }
         }

@@ -30,6 +30,8 @@ pub enum Support {
     Lacking,
     /// KrakenD reads it, and then takes what the level above says.
     Replaced,
+    /// Only KrakenD Enterprise reads it: accepted with a warning.
+    Enterprise,
 }
 
 /// One key of a level.
@@ -259,6 +261,9 @@ pub static ROUTER: Level = Level {
         key("disable_path_decoding", Flag, Full),
         key("use_h2c", Flag, Full),
         key("error_body", Object(&ERROR_BODY), Full),
+        key("decompress_gzip", Flag, Support::Enterprise),
+        key("disable_gzip", Flag, Support::Enterprise),
+        key("max_payload", Number, Support::Enterprise),
     ],
 };
 

@@ -17,6 +17,7 @@ use super::{
     report::{Report, Strictness},
     tls_keys,
 };
+use crate::layers::enterprise_only;
 
 /// Names for which a near one is looked for: that takes longer than everything else.
 const MAX_ADVISED: usize = 500;
@@ -175,6 +176,10 @@ impl Walk {
                         "KrakenD uses the endpoint's {name} for its backends; set it there instead"
                     );
                     self.warn("ignored-key", pointer, message);
+                    continue;
+                }
+                Support::Enterprise => {
+                    self.warn("doubtful-option", pointer, enterprise_only(name));
                     continue;
                 }
                 Support::Lacking => {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Notes, Options};
+use super::{Notes, Options, enterprise_only};
 use crate::config::Backend;
 
 const AGAIN: &str = "send_body_on_redirect";
@@ -11,10 +11,7 @@ const ENTERPRISE: [&str; 3] = ["client_tls", "no_redirect", "proxy_address"];
 pub fn check(options: &Value, notes: &mut Notes) {
     for name in ENTERPRISE {
         if options.get(name).is_some() {
-            let message = format!(
-                "{name:?} is a feature of the Enterprise edition of KrakenD: other gateways ignore it"
-            );
-            notes.doubt(format!("/{name}"), message);
+            notes.doubt(format!("/{name}"), enterprise_only(name));
         }
     }
     let mut options = Options::new(options, notes);

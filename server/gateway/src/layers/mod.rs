@@ -51,7 +51,7 @@ mod validation_json_schema;
 pub use auth_keys::RemoteSets;
 pub use auth_revoker::{Revocations, RevokeError};
 pub(crate) use notes::{Note, Weight};
-pub use notes::{Notes, OptionNames, ReadFile};
+pub use notes::{Notes, OptionNames, ReadFile, enterprise_only};
 use options::Options;
 pub use retained::RetainedStates;
 pub use telemetry_access_log::{Failures, Unlogged};

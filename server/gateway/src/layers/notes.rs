@@ -11,6 +11,24 @@ use crate::config::did_you_mean;
 /// Reads a file by its path as the document has it.
 pub type ReadFile<'r> = &'r dyn Fn(&str) -> io::Result<Vec<u8>>;
 
+/// Options in KrakenD's schema that only the Enterprise edition reads.
+const ENTERPRISE_OPTIONS: [&str; 7] = [
+    "decompress_gzip",
+    "max_payload",
+    "revoke_server_api_key",
+    "revoke_server_max_retries",
+    "revoke_server_max_workers",
+    "revoke_server_ping_interval",
+    "revoke_server_ping_url",
+];
+/// Options in KrakenD's schema that KrakenD does not read: one of `security/http`, one of `auth/signer`.
+const UNREAD_OPTIONS: [&str; 2] = ["hpkp_public_key", "leeway"];
+
+/// The warning about an option that only KrakenD Enterprise reads.
+pub fn enterprise_only(name: &str) -> String {
+    format!("{name:?} is a feature of the Enterprise edition of KrakenD: other gateways ignore it")
+}
+
 /// The option names of a namespace.
 pub struct OptionNames<'n> {
     pub known: &'n [&'n str],
@@ -30,6 +48,8 @@ pub(crate) enum Weight {
     Lack,
     Doubt,
     Warning,
+    /// An option that KrakenD's schema does not have.
+    UnknownOption,
 }
 
 /// Findings within the options of one namespace.
@@ -88,8 +108,18 @@ impl Notes {
             }
             let mut pointer = String::new();
             push_token(&mut pointer, name);
+            if ENTERPRISE_OPTIONS.contains(&name.as_str()) {
+                self.doubt(pointer, enterprise_only(name));
+                continue;
+            }
             let Some(meant) = did_you_mean(name, names.known.iter().copied()) else {
-                self.warn(
+                let weight = if UNREAD_OPTIONS.contains(&name.as_str()) {
+                    Weight::Warning
+                } else {
+                    Weight::UnknownOption
+                };
+                self.note(
+                    weight,
                     pointer,
                     format!("{name:?} is not an option here, and KrakenD ignores it; remove it"),
                 );

@@ -12,20 +12,24 @@ use krakend_log::{hidden, tell};
 
 use super::FAILED;
 use crate::listen::address_of;
-use crate::local_config::LocalConfig;
-use crate::runtime::Overrides;
+use crate::local_config::{LocalConfig, naming};
+use crate::runtime::{ApplyError, Binary, Overrides};
+use crate::settings::GatewayChoice;
 
 /// Warnings about things that KrakenD's schema allows. They do not fail a lint, so a Dockerfile that lints with KrakenD keeps building.
-const NOT_LINTED: [&str; 12] = [
+const NOT_LINTED: [&str; 15] = [
     "bad-host",
+    "doubtful-option",
     "duplicate-key",
     "enterprise-namespace",
     "ignored-filter",
     "ignored-key",
     "missing-file",
+    "no-backend",
     "no-host",
     "no-telemetry",
     "no-wildcard",
+    "option",
     "parameter-name-conflict",
     "tls",
     "unrendered-template",
@@ -62,6 +66,12 @@ pub struct Arguments {
     /// Fail on every warning, including files that are missing
     #[arg(long)]
     strict: bool,
+    /// Which gateway will serve the file; a real KrakenD checks it itself
+    #[arg(long, env = "KRAKEND_NODE_GATEWAY", default_value = "embedded")]
+    gateway: GatewayChoice,
+    /// The KrakenD program, where it is not on the PATH
+    #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_KRAKEND_BIN")]
+    krakend_bin: Option<PathBuf>,
     /// KrakenD ignores these.
     #[arg(hide = true)]
     ignored: Vec<String>,
@@ -89,7 +99,7 @@ fn fail_on(stage: &'static str, reasons: Vec<String>) -> Result<(), CheckError> 
 }
 
 /// As `krakend check`: everything on standard error, 0 or 1.
-pub fn check(arguments: &Arguments) -> ExitCode {
+pub async fn check(arguments: &Arguments) -> ExitCode {
     let Some(path) = &arguments.config else {
         tell!(
             "Please, provide the path to the configuration file with --config or see all the options with --help"
@@ -97,7 +107,7 @@ pub fn check(arguments: &Arguments) -> ExitCode {
         return ExitCode::from(FAILED);
     };
     tell!("Parsing configuration file: {}", path.display());
-    match judge(path, arguments) {
+    match judge(path, arguments).await {
         Ok(warnings) => {
             for warning in warnings {
                 tell!("{}", hidden(&warning));
@@ -114,10 +124,19 @@ pub fn check(arguments: &Arguments) -> ExitCode {
 }
 
 /// Returns the warnings of a file that passes.
-fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckError> {
+async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckError> {
     let overrides = Overrides::from_environment().map_err(failed("parsing"))?;
-    let local = LocalConfig::load(path, None).map_err(failed("parsing"))?;
+    let program = arguments.krakend_bin.as_deref();
+    let local = LocalConfig::load(path, program).map_err(failed("parsing"))?;
     let document = overrides.apply(&local.document);
+    let krakend = Binary::choose(&arguments.gateway.with(program), program).await;
+    let strictness = match krakend.map_err(failed("validating"))? {
+        Some(krakend) => {
+            check_with_krakend(&krakend, path, &document).await?;
+            Strictness::Lenient
+        }
+        None => Strictness::Strict,
+    };
     let template_warnings = local.template_warnings().into_iter();
     let mut warnings: Vec<String> = template_warnings
         .map(|it| format!("warning: {it}"))
@@ -127,7 +146,8 @@ fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckError> 
         // A gap in the template is the likeliest cause.
         let lines = [local.describe_all(report)]
             .into_iter()
-            .chain(warnings.iter().cloned());
+            .chain(warnings.iter().cloned())
+            .chain(real_krakend_hint(&document, strictness));
         let stage = if is_unreadable {
             "parsing"
         } else {
@@ -135,10 +155,8 @@ fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckError> 
         };
         failed(stage)(lines.collect::<Vec<_>>().join("\n"))
     };
-    let (config, report) = parse(&document, Strictness::Strict).map_err(|it| rejected(&it))?;
-    let files = check_files(&document, Strictness::Strict, &|path| {
-        WorkingDirectory.read(path)
-    });
+    let (config, report) = parse(&document, strictness).map_err(|it| rejected(&it))?;
+    let files = check_files(&document, strictness, &|path| WorkingDirectory.read(path));
     if files.has_errors() {
         return Err(rejected(&files));
     }
@@ -183,6 +201,27 @@ fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckError> 
         fail_on("validating", warnings.clone())?;
     }
     Ok(warnings)
+}
+
+async fn check_with_krakend(
+    krakend: &Binary,
+    path: &Path,
+    document: &[u8],
+) -> Result<(), CheckError> {
+    let work_dir = tempfile::tempdir().map_err(failed("validating"))?;
+    let checked = krakend.check_source(document, work_dir.path()).await;
+    checked.map_err(|error| match error {
+        ApplyError::Refused(refusal) => failed("validating")(naming(path, &refusal.text)),
+        error => failed("validating")(error),
+    })
+}
+
+/// Advice for a document that only the embedded gateway rejects.
+fn real_krakend_hint(document: &[u8], strictness: Strictness) -> Option<String> {
+    let is_embedded_only =
+        parse(document, strictness).is_err() && parse(document, Strictness::Lenient).is_ok();
+    is_embedded_only
+        .then(|| "If a real KrakenD will serve this file, add `--gateway krakend`.".to_owned())
 }
 
 /// Where the document violates the schema in the file `path`.

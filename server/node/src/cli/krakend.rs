@@ -73,7 +73,7 @@ impl GatewayCommand {
     pub async fn run(self) -> ExitCode {
         match self {
             Self::Run(arguments) => return run::run(arguments).await,
-            Self::Check(arguments) => return check::check(&arguments),
+            Self::Check(arguments) => return check::check(&arguments).await,
             Self::Audit(_) => tell!(
                 "`audit` is not supported: run it with KrakenD itself. `check --strict` finds mistakes, but gives no security advice"
             ),

@@ -21,6 +21,7 @@ mod switch;
 use std::sync::Arc;
 
 pub use contract::{Applied, ApplyError, EngineKind, Refusal, Runtime, RuntimeKind};
+pub(crate) use krakend::Binary;
 pub use krakend::Compared;
 pub use options::{Moves, RuntimeChoice, RuntimeOptions, StartError};
 pub use overrides::{OverrideError, Overrides};
@@ -38,10 +39,8 @@ pub async fn start(options: RuntimeOptions) -> Result<Arc<dyn Runtime>, StartErr
         tracing::warn!(target: "gateway", "KRAKEND_HOST is ignored: write the default backend into the configuration's \"host\"");
     }
     let binary = match &options.kind {
-        RuntimeChoice::Embedded => None,
-        RuntimeChoice::Krakend(path) => Some(krakend::Binary::open(path).await?),
         RuntimeChoice::Auto if options.chosen == Some(EngineKind::Embedded) => None,
-        RuntimeChoice::Auto => krakend::Binary::find(options.krakend_path.as_deref()).await,
+        kind => Binary::choose(kind, options.krakend_path.as_deref()).await?,
     };
     let runtime: Arc<dyn Runtime> = Arc::new(host::Host::start(options, binary)?);
     let gateway = match runtime.kind() {

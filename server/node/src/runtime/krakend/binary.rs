@@ -2,13 +2,17 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use krakend_bundle::krakend::STAND_IN_MARKER;
 use tokio::process::Command;
 
+use super::document::Document;
+use super::gateway::write_private;
+use crate::disk::aside;
 use crate::flexible::CREDENTIALS;
-use crate::runtime::{ApplyError, Overrides, Refusal, StartError};
+use crate::runtime::{ApplyError, Overrides, Refusal, RuntimeChoice, StartError};
 
 /// `version` and `check` answer within milliseconds; a program that does not
 /// is not a KrakenD.
@@ -68,8 +72,51 @@ impl Binary {
         None
     }
 
+    /// The program that `choice` selects; `None` for the embedded gateway.
+    pub(crate) async fn choose(
+        choice: &RuntimeChoice,
+        preferred: Option<&Path>,
+    ) -> Result<Option<Self>, StartError> {
+        match choice {
+            RuntimeChoice::Embedded => Ok(None),
+            RuntimeChoice::Auto => Ok(Self::find(preferred).await),
+            RuntimeChoice::Krakend(path) => match Self::open(path).await {
+                // A link to this program may come before the real KrakenD on the PATH.
+                Err(error @ StartError::StandIn { .. }) if path == Path::new("krakend") => {
+                    Self::find(None).await.map(Some).ok_or(error)
+                }
+                opened => opened.map(Some),
+            },
+        }
+    }
+
+    /// Runs KrakenD's check on a temporary copy of `source` in `work_dir`.
+    pub(crate) async fn check_source(
+        &self,
+        source: &[u8],
+        work_dir: &Path,
+    ) -> Result<(), ApplyError> {
+        static CANDIDATES: AtomicU64 = AtomicU64::new(0);
+        // KrakenD names lines, so it gets the author's own text unless that needs translating.
+        let parsed = Document::parse(source).ok();
+        let translated = parsed.map(|it| it.translated_for(&self.version));
+        let translated = translated
+            .transpose()?
+            .filter(|it| !it.1.changes.is_empty());
+        let translated = translated.and_then(|it| serde_json::to_vec_pretty(it.0.root()).ok());
+        let candidate = translated.as_deref().unwrap_or(source);
+        let number = CANDIDATES.fetch_add(1, Ordering::Relaxed);
+        let file = work_dir.join(format!("gateway-candidate-{number}.json"));
+        let writing = format!("writing {}", file.display());
+        write_private(&file, candidate).map_err(ApplyError::io(writing))?;
+        let checked = self.check(&file).await;
+        let removing = format!("removing {}", file.display());
+        aside(|| std::fs::remove_file(&file)).map_err(ApplyError::io(removing))?;
+        checked
+    }
+
     /// Runs `krakend check -c file`; its words come back unchanged.
-    pub(crate) async fn check(&self, file: &Path) -> Result<(), ApplyError> {
+    async fn check(&self, file: &Path) -> Result<(), ApplyError> {
         let mut command = scrubbed(&self.path);
         command.arg("check").arg("-c").arg(file);
         let what = format!("running {} check", self.path.display());

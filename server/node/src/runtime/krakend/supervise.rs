@@ -1,19 +1,18 @@
 //! Keeps the wanted configuration served: switches, drains, restarts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::Document;
 use super::launch::Launcher;
 use super::live::Live;
 use super::relay::Relays;
 use super::shared::Shared;
-use super::{Document, gateway};
-use crate::disk::aside;
 use crate::runtime::{Applied, ApplyError};
 
 /// Pause before the second restart in a row; doubles up to the longest.
@@ -71,31 +70,9 @@ impl Supervisor {
 
     /// KrakenD's own check, then what the front door needs.
     pub(crate) async fn check(&self, source: &[u8]) -> Result<Document, ApplyError> {
-        static CANDIDATES: AtomicU64 = AtomicU64::new(0);
         let binary = self.launcher.installed().await?;
-        // KrakenD names lines, so it gets the author's own text unless that needs translating.
-        let parsed = Document::parse(source);
-        let translated = parsed
-            .as_ref()
-            .ok()
-            .map(|it| it.translated_for(&binary.version));
-        let translated = translated
-            .transpose()?
-            .filter(|it| !it.1.changes.is_empty());
-        let translated = translated.and_then(|it| serde_json::to_vec_pretty(it.0.root()).ok());
-        let candidate = translated.as_deref().unwrap_or(source);
-        let number = CANDIDATES.fetch_add(1, Ordering::Relaxed);
-        let file = self
-            .launcher
-            .work_dir
-            .join(format!("gateway-candidate-{number}.json"));
-        let writing = format!("writing {}", file.display());
-        gateway::write_private(&file, candidate).map_err(ApplyError::io(writing))?;
-        let checked = binary.check(&file).await;
-        let removing = format!("removing {}", file.display());
-        aside(|| std::fs::remove_file(&file)).map_err(ApplyError::io(removing))?;
-        checked?;
-        Ok(parsed?)
+        binary.check_source(source, &self.launcher.work_dir).await?;
+        Ok(Document::parse(source)?)
     }
 
     /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.
