@@ -47,7 +47,10 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
     let mut document = match parse(text) {
         Ok(document) if is_configuration(&document) => document,
         Err(error) if !text.contains("{{") && !is_partial => return Err(error.into()),
-        _ => return migrate_fragment(text, loads_plugins),
+        parsed => {
+            let is_template = parsed.is_err() || text.contains("{{");
+            return migrate_fragment(text, is_template, loads_plugins);
+        }
     };
     Syntax::of_document(&document).ok_or(MigrateError::UnknownVersion)?;
     let target = Target {
@@ -99,8 +102,14 @@ fn is_configuration(document: &Value) -> bool {
     // The parts that a translation does not visit.
     let mut rest = document.clone();
     for_each_extra_config(&mut rest, &mut |_, extra| extra.clear());
-    let is_release = |it: &Value| it.as_str().is_some_and(|it| it.contains('.'));
-    member(document, "version").is_some_and(|it| !is_release(it))
+    let is_label = |it: &Value| it.as_str().is_some_and(|it| it.parse::<u8>().is_err());
+    let is_endpoint = |it: &Value| member(it, "endpoint").and(member(it, "backend")).is_some();
+    let are_endpoints = |it: &Value| {
+        it.as_array()
+            .is_some_and(|it| it.is_empty() || it.iter().any(is_endpoint))
+    };
+    member(document, "version").is_some_and(|it| !is_label(it))
+        && member(document, "endpoints").is_none_or(|it| it.is_null() || are_endpoints(it))
         && SECTIONS.iter().any(|it| member(document, it).is_some())
         && !has_long_name(&rest)
 }
@@ -119,7 +128,12 @@ fn rewrite(
     Err(MigrateError::NeedsManualEdit(edits.join("\n")))
 }
 
-fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, MigrateError> {
+/// Only a template has its `version` changed: in a settings file it may be that of an API.
+fn migrate_fragment(
+    text: &str,
+    is_template: bool,
+    loads_plugins: bool,
+) -> Result<Migration, MigrateError> {
     let note_at = |text: &str, offset: usize, message: String| Note {
         location: format!("line {}", text[..offset].matches('\n').count() + 1),
         message,
@@ -171,10 +185,8 @@ fn migrate_fragment(text: &str, loads_plugins: bool) -> Result<Migration, Migrat
         _ => false,
     };
     if let Some(offset) = version_digits(&renamed).into_iter().find(is_root) {
-        if SECTIONS
-            .iter()
-            .any(|key| !key_offsets(text, key).is_empty())
-        {
+        let has_section = |key: &&str| !key_offsets(text, key).is_empty();
+        if is_template && SECTIONS.iter().any(has_section) {
             let message = "changed \"version\" from 3 to 4".to_owned();
             translation.changes.push(note_at(&renamed, offset, message));
             renamed = with_version_4(&renamed, offset);
@@ -333,11 +345,19 @@ mod tests {
                 format!(
                     r#"{{"version": 3, "endpoints": {{"a": [{{"extra_config": {{"{LONG}": {{}}}}}}]}}}}"#
                 ),
-                r#"{"version": 4, "endpoints": {"a": [{"extra_config": {"modifier/lua-backend": {}}}]}}"#,
+                r#"{"version": 3, "endpoints": {"a": [{"extra_config": {"modifier/lua-backend": {}}}]}}"#,
             ),
             (
                 r#"{"version": "1.0", "endpoints": []}"#.to_owned(),
                 r#"{"version": "1.0", "endpoints": []}"#,
+            ),
+            (
+                r#"{"version": "v1", "endpoints": []}"#.to_owned(),
+                r#"{"version": "v1", "endpoints": []}"#,
+            ),
+            (
+                r#"{"version": 3, "endpoints": [{"path": "/a"}]}"#.to_owned(),
+                r#"{"version": 3, "endpoints": [{"path": "/a"}]}"#,
             ),
             (
                 r#"{"name": "orders", "version": 3}"#.to_owned(),
