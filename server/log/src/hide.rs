@@ -25,7 +25,8 @@ pub fn hide(secret: &str, instead: &str) {
         .filter(|it| it.len() >= SHORTEST);
     let forms = [secret, &quoted[1..quoted.len() - 1], &in_query];
     let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
-    for form in lines.take(MAX_LINES).chain(forms) {
+    let pieces = lines.chain(placeholder_pieces(secret));
+    for form in pieces.take(MAX_LINES).chain(forms) {
         if secret.len() >= SHORTEST {
             known.retain(|it| it.0 != form);
             known.push((form.into(), instead.into()));
@@ -33,6 +34,26 @@ pub fn hide(secret: &str, instead: &str) {
     }
     let surplus = known.len().saturating_sub(MAX_KNOWN);
     known.drain(..surplus);
+}
+
+/// The pieces of a secret that holds `{name}`. In a URL pattern, gateways take that for a parameter and quote it as `{{.Name}}`.
+fn placeholder_pieces(secret: &str) -> impl Iterator<Item = &str> {
+    let is_name = |it: &str| {
+        it.chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_-.:/".contains(c))
+    };
+    let names = secret
+        .split('{')
+        .skip(1)
+        .filter_map(|it| it.split_once('}'));
+    let names: Vec<_> = names
+        .map(|it| it.0)
+        .filter(|it| !it.is_empty() && is_name(it))
+        .collect();
+    let pieces = (!names.is_empty()).then(|| secret.split(['{', '}']));
+    let without_initial = names.into_iter().map(|it| &it[1..]);
+    let pieces = pieces.into_iter().flatten().chain(without_initial);
+    pieces.filter(|it| it.len() >= SHORTEST)
 }
 
 /// The text without them.
@@ -120,6 +141,20 @@ mod tests {
         assert_eq!(
             hidden("100% é /p@ss%20%5Egr%C3%BCn?k=p%40ss+%5egr%c3%bcn&x=%2"),
             "100% é /${secret:D}?k=${secret:D}&x=%2"
+        );
+    }
+
+    #[test]
+    fn a_secret_that_looks_like_a_url_parameter_is_hidden_in_pieces() {
+        hide("Kx81{mango}Zq77", "*");
+        assert_eq!(
+            hidden("/a?k=Kx81{{.Mango}}Zq77, 'mango'"),
+            "/a?k=*{{.M*}}*, '*'"
+        );
+        hide(r#"{"kty": "oct", "k": "v"}"#, "*");
+        assert_eq!(
+            hidden(r#""kty": "oct", "k": "v""#),
+            r#""kty": "oct", "k": "v""#
         );
     }
 }
