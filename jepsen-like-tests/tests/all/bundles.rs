@@ -117,6 +117,11 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
     ensure!(staged.serving().await? == [1; NODES]);
 
     write(&dir, "specs/echo.json", &spec(200))?;
+    write(
+        &dir,
+        "specs/api.json",
+        &json!({"openapi": "3.1.0"}).to_string(),
+    )?;
     staged.run(&publish, 0).await?;
     write(&dir, "lua/mark.lua", &script("second"))?;
     let said = staged.run(&publish, 0).await?;

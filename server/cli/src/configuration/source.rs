@@ -442,14 +442,23 @@ fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, Fil
     } else {
         Vec::new()
     };
-    let specs = names
-        .into_iter()
-        .filter(|it| it.to_ascii_lowercase().ends_with(".json"))
-        .map(|name| {
-            let text = text_of(&dir.join(&name))?;
-            Spec::read_strictly(text.as_bytes())
-                .map_err(|why| anyhow!("{}: {why}", dir.join(&name).display()))?;
-            Ok((name, source.add(text.into_bytes())))
-        });
-    specs.collect()
+    let mut specs = BTreeMap::new();
+    let is_json = |it: &String| it.to_ascii_lowercase().ends_with(".json");
+    for name in names.into_iter().filter(is_json) {
+        let path = dir.join(&name);
+        let text = text_of(&path)?;
+        if is_api_description(&text) {
+            continue;
+        }
+        Spec::read_strictly(text.as_bytes()).map_err(|why| anyhow!("{}: {why}", path.display()))?;
+        specs.insert(name, source.add(text.into_bytes()));
+    }
+    Ok(specs)
+}
+
+/// Projects often keep their OpenAPI files in a directory called `specs`.
+fn is_api_description(text: &str) -> bool {
+    let root = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
+    let markers = ["openapi", "swagger", "asyncapi"];
+    markers.iter().any(|key| root.get(key).is_some())
 }
