@@ -429,5 +429,14 @@ async fn a_single_valid_file_with_actions_is_published_as_a_template() -> Result
     ensure!(output.contains("served literally"), "{output}");
     let environment = [("FC_ENABLE", "1"), ("FC_SETTINGS", "values")];
     repository.config("publish --wait", &environment, 0).await?;
-    comes_to_serve(&staged, ["setting"; NODES]).await
+    comes_to_serve(&staged, ["setting"; NODES]).await?;
+
+    let mut repository = Repository::new(&staged, "variable");
+    repository.write_main("", "{{ env `NAME` }}")?;
+    let file = repository.dir.join("krakend.json");
+    std::fs::rename(repository.dir.join("krakend.tmpl"), &file)?;
+    repository.dir = file;
+    let line = "publish --wait --var NAME=variable";
+    repository.config(line, &[("FC_ENABLE", "1")], 0).await?;
+    comes_to_serve(&staged, ["variable"; NODES]).await
 }

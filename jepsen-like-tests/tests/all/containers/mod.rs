@@ -32,6 +32,10 @@ async fn a_pod_without_a_seat_serves_follows_a_rollback_and_takes_a_freed_seat()
 
     let waiter = cluster.pod("waiter", &[])?;
     waiter.comes_to_serve("two").await?;
+    cluster.run("nodes restart --fleet edge --wait", 0).await?;
+    waiter
+        .comes_to_log("a rollout restarted the gateway")
+        .await?;
     let output = cluster.publish("three", "--wait", 0).await?;
     ensure!(output.contains("until a seat is free: waiter"), "{output}");
     ensure!(waiter.serves().await? == "two");

@@ -234,6 +234,16 @@ fn a_window_needs_its_checks_to_pass_at_its_end_and_two_failures_end_it() {
 }
 
 #[test]
+fn a_check_that_alternates_between_failure_and_no_result_ends_the_rollout() {
+    let mut world = World::with_check();
+    world.run_checked(10, CheckOutcome::Failed);
+    world.run_checked(10, CheckOutcome::Unreachable);
+    world.run_checked(10, CheckOutcome::Failed);
+    assert_eq!(world.reason(), "check smoke failed: text");
+    assert_eq!(world.serving(), [1; 3]);
+}
+
+#[test]
 fn an_unreachable_check_pauses_until_it_responds_or_is_waived() {
     for is_waived in [true, false] {
         let mut world = World::with_check();
