@@ -58,6 +58,8 @@ pub(super) struct Series {
     pub latest_past: Share,
     /// The old nodes at that time.
     pub peers_past: Share,
+    /// Whether it has kept a past that the other series have lost, and that would then stand for a whole pool.
+    pub is_exception: bool,
 }
 
 /// How large a difference must be.
@@ -125,6 +127,9 @@ impl Series {
     }
 
     pub fn add(&mut self, other: &Self) {
+        if other.is_exception {
+            return;
+        }
         self.intervals
             .resize(other.intervals.len(), Pair::default());
         for (sum, more) in self.intervals.iter_mut().zip(&other.intervals) {
@@ -164,6 +169,19 @@ impl Series {
         (self.peers_past.z_score(old) >= SUPPORTING_Z && lost >= excess / 4.0)
             || (old.all < MIN_BASELINE && had_them(self.peers_past))
             || had_them(self.latest_past)
+    }
+
+    /// The switched nodes' share when they switched.
+    pub fn at_switch(&self) -> Share {
+        self.relevant_past().iter().copied().sum()
+    }
+
+    /// Whether the share rose shortly before the switch, and was still high after it.
+    pub fn rose_before_switch(&self) -> bool {
+        let is_shifted = (1..self.past.len()).contains(&self.relevant_past().len());
+        let mut shares = self.intervals.iter().map(|it| it.old + it.new);
+        let first = shares.find(|it| it.all > 0).unwrap_or_default();
+        is_shifted && first.part() >= self.at_switch().part() / 2.0
     }
 
     /// The minutes that show the state at the switch: none of an incident that is over, and none from before an increase.

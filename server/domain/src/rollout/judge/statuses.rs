@@ -90,7 +90,7 @@ pub(super) fn errors(
                     is_expected,
                 );
             }
-        } else if is_failing(new) && is_failing(old) && pool == Subject::AllEndpoints {
+        } else if let Some(old) = failed_alike(&series).filter(|_| pool == Subject::AllEndpoints) {
             let of = of.clone();
             findings.notes.push(Note::FailsAlike { of, new, old });
         }
@@ -132,6 +132,15 @@ pub(super) fn errors(
             is_expected,
         );
     }
+}
+
+/// The share without the change, if requests fail with it, without it, and before it.
+fn failed_alike(series: &Series) -> Option<Share> {
+    let baselines = [series.old_total(), series.at_switch()];
+    let mut baselines = baselines.into_iter().filter(|it| it.all >= MIN_BASELINE);
+    let shown = baselines.clone().next().unwrap_or(baseline(series));
+    let is_alike = baselines.all(|it| it.part() >= FAILING_SHARE) && is_failing(shown);
+    (is_alike && is_failing(series.new_total())).then_some(shown)
 }
 
 /// A cold cache passes on the failures that a warm one hides.
@@ -334,8 +343,11 @@ pub(super) fn removed_in_use(case: &Case<'_>, targets: &[Target<'_>]) -> Option<
 pub(super) fn outage(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason> {
     let mut pooled = Series::default();
     for target in targets {
-        if !target.is_expected(case, FindingKind::Errors) {
-            pooled.add(&target.statistics.series(&server_errors));
+        let series = target.statistics.series(&server_errors);
+        // Its long healthy past would make an outage that began before the rollout look new.
+        let was_down = series.rose_before_switch() && failed_alike(&series).is_some();
+        if !was_down && !target.is_expected(case, FindingKind::Errors) {
+            pooled.add(&series);
         }
     }
     let (recent, past) = (pooled.recent(), pooled.past_total());

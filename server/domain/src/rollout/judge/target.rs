@@ -136,6 +136,7 @@ impl<'a> Statistics<'a> {
             past: self.past.iter().map(|it| share(it)).collect(),
             latest_past: share(&self.switched_past),
             peers_past: share(&self.fleet_past) - share(&self.switched_past),
+            is_exception: self.spans_versions,
         };
         // A share that all nodes had may be that of an earlier version.
         if self.spans_versions && !series.was_above_peers() {

@@ -366,6 +366,32 @@ fn a_rollout_right_after_another_still_knows_the_canary_s_past() {
 }
 
 #[test]
+fn the_past_of_a_removed_endpoint_does_not_excuse_the_others() {
+    let mut world = World::new(3, Some(canary_of_one()));
+    let traffic = |_, version| {
+        let removed = ("/old", if version < 2 { 200 } else { 404 }, 50);
+        let preflight = match version {
+            3 => ("(no route)", 405, 50),
+            _ => ("(preflight)", 204, 50),
+        };
+        Traffic::of(&[("/orders", 200, 50), removed, preflight])
+    };
+    world.run_each(20, &traffic);
+    let unchanged = (("/old".into(), "GET".into()), EndpointImpact::default());
+    for (content, impact) in [(2, Impact([unchanged].into())), (3, Impact::default())] {
+        world.impact = impact;
+        world.publish(content, How::default()).expect("published");
+        for _ in 0..30 {
+            if world.rollout().is_under_way() {
+                world.run_each(10, &traffic);
+            }
+        }
+    }
+    assert_eq!(world.rollout().from, 2);
+    ends(&world, Phase::RolledBack, "");
+}
+
+#[test]
 fn the_version_before_the_last_excuses_nothing() {
     for (good, bad) in [
         (with_status(401, 3), with_status(401, 0)),

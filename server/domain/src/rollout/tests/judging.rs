@@ -291,3 +291,17 @@ fn a_canary_beside_idle_nodes_is_compared_with_the_past_or_must_mostly_succeed()
     });
     went_back(&world, "endpoint GET /orders: 10 % fail");
 }
+
+#[test]
+fn an_outage_that_began_shortly_before_the_rollout_does_not_pause_it() {
+    let traffic = |status| Traffic::of(&[("/orders", 200, 100), ("/reports", status, 50)]);
+    for seconds in [20, 30, 50, 90] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.run(600, |_| traffic(200));
+        world.run(seconds, |_| traffic(500));
+        world.publish(2, How::default()).expect("published");
+        world.run(300, |_| traffic(500));
+        assert_eq!(world.serving(), [2; 3], "{seconds} s: {}", world.reason());
+        assert_eq!(world.events(EventKind::RolloutPaused), 0, "{seconds} s");
+    }
+}
