@@ -99,11 +99,22 @@ fn moved(observed: &GroupObservation) -> Option<ManagerStep> {
 }
 
 fn promotion(observed: &GroupObservation, settings: &ManagerSettings) -> Option<ManagerStep> {
-    let ready = observed
-        .managers
-        .iter()
-        .find(|it| !it.voter && it.reachable && it.stable_ms >= settings.promote_after_ms.max(1))?;
+    // The predecessor goes first, as in etcd: with both as voters, the loss of one more manager would cost the quorum.
+    let awaits_removal = |learner: &ManagerObservation| {
+        observed.managers.iter().any(|it| {
+            it.voter
+                && !it.reachable
+                && it.raft_address == learner.raft_address
+                && is_removal_safe(it.id, observed)
+        })
+    };
+    let mut learners = observed.managers.iter();
+    let ready = learners.find(|it| is_promotable(it, settings) && !awaits_removal(it))?;
     Some(ManagerStep::Promote(ready.id))
+}
+
+fn is_promotable(manager: &ManagerObservation, settings: &ManagerSettings) -> bool {
+    !manager.voter && manager.reachable && manager.stable_ms >= settings.promote_after_ms.max(1)
 }
 
 fn removal(observed: &GroupObservation, settings: &ManagerSettings) -> Option<ManagerStep> {
@@ -126,7 +137,7 @@ fn why_removed(
         other.id != it.id
             && other.raft_address == it.raft_address
             && other.reachable
-            && (other.voter || !it.voter)
+            && (other.voter || !it.voter || is_promotable(other, settings))
     });
     if let Some(successor) = successor
         && it.silent_ms >= REPLACED_AFTER_MS

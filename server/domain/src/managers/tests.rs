@@ -105,17 +105,19 @@ fn a_newcomer_that_has_not_answered_yet_does_not_give_way_to_who_was_there_befor
 }
 
 #[test]
-fn a_manager_whose_address_another_voter_has_taken_goes_soon() {
+fn a_manager_whose_address_another_has_taken_goes_before_that_one_votes() {
     let mut gone = silent(1, 3_000);
     gone.raft_address = "m9:7001".into();
-    let newer = learner(9, HOUR);
-    let step = plan(vec![gone.clone(), voter(2), voter(3), newer]);
-    assert_eq!(
-        step,
-        Some(ManagerStep::Promote(Uuid::from_u128(9))),
-        "the newcomer has a vote first"
-    );
-    let step = plan(vec![gone.clone(), voter(2), voter(3), voter(9)]);
+    let with =
+        |gone: &ManagerObservation, newer| plan(vec![gone.clone(), voter(2), voter(3), newer]);
+    assert_eq!(with(&gone, learner(9, 9_999)), None);
+    let just_gone = ManagerObservation {
+        silent_ms: 2_999,
+        ..gone.clone()
+    };
+    assert_eq!(with(&just_gone, learner(9, HOUR)), None);
+    let step = with(&gone, learner(9, HOUR));
+    assert_eq!(step, with(&gone, voter(9)));
     let Some(ManagerStep::Remove { id, reason }) = step else {
         panic!("it is removed: {step:?}");
     };

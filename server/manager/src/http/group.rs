@@ -92,14 +92,7 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
         ));
     }
     // A rolling update must not stop the next manager while this one would not count towards the quorum.
-    let me = api.group.identity().manager_id;
-    if !api
-        .group
-        .status()
-        .members
-        .iter()
-        .any(|it| it.id == me && it.voter)
-    {
+    if !api.group.status().is_full_voter {
         return not("this manager does not vote yet");
     }
     (StatusCode::OK, "ok\n".into())

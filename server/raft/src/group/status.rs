@@ -50,6 +50,8 @@ pub struct GroupStatus {
     pub purged: Option<u64>,
     /// Voters are being changed, or were and the change was left half done.
     pub joint: bool,
+    /// Whether this manager counts towards every quorum. During its promotion it counts towards only one of the two.
+    pub is_full_voter: bool,
     pub members: Vec<MemberStatus>,
 }
 
@@ -124,6 +126,11 @@ impl Inner {
             snapshot: metrics.snapshot.map(|it| it.index),
             purged: metrics.purged.map(|it| it.index),
             joint: membership.get_joint_config().len() > 1,
+            is_full_voter: voters.contains(&metrics.id)
+                && membership
+                    .get_joint_config()
+                    .iter()
+                    .all(|it| it.contains(&metrics.id)),
             members: membership.nodes().map(member).collect(),
         }
     }
