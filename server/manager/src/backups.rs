@@ -11,9 +11,10 @@ use std::{
 use anyhow::{Context, ensure};
 use krakend_api as api;
 use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis};
-use krakend_raft::{BackupMeta, Frozen, GroupHandle};
+use krakend_raft::{BackupMeta, Frozen, GroupHandle, peek_backup};
 use krakend_storage::BackupFile;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::{
     clock,
@@ -152,7 +153,14 @@ fn write_file(
         .map_err(std::io::IntoInnerError::into_error)
         .context("writing the backup")?;
     file.into_file().publish(true)?;
-    remove_oldest(dir, keep)?;
+    let lineage = frozen.lineage();
+    let foreign = remove_oldest(dir, keep, &lineage)?;
+    if let Some(newest) = foreign.last().filter(|_| lineage.len() == 1) {
+        tracing::warn!(
+            "{} holds backups of another group, which are never removed. If the managers have lost their data, restore the newest of them: {newest}",
+            dir.display()
+        );
+    }
     Ok((meta, written.bytes))
 }
 
@@ -169,14 +177,18 @@ fn names(dir: &Path) -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn remove_oldest(dir: &Path, keep: usize) -> anyhow::Result<()> {
+/// Returns the backups of groups outside `lineage`. They stay: after a loss of the managers' data, they are all that is left.
+fn remove_oldest(dir: &Path, keep: usize, lineage: &[Uuid]) -> anyhow::Result<Vec<String>> {
     let names = names(dir).with_context(|| format!("listing {}", dir.display()))?;
+    let (foreign, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| {
+        peek_backup(&dir.join(name)).is_ok_and(|it| !lineage.contains(&it.group_id))
+    });
     let surplus = names.len().saturating_sub(keep);
     for name in &names[..surplus] {
         fs::remove_file(dir.join(name))
             .with_context(|| format!("removing the old backup {name}"))?;
     }
-    Ok(())
+    Ok(foreign)
 }
 
 fn remove_abandoned(dir: &Path) -> anyhow::Result<()> {
@@ -310,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_in_the_order_of_time_and_only_the_newest_of_them_stay() {
+    fn only_the_newest_backups_stay_and_those_of_other_groups() {
         let dir = tempfile::tempdir().expect("a directory");
         let meta = |time_ms, index| BackupMeta {
             group_id: uuid::Uuid::nil(),
@@ -328,8 +340,20 @@ mod tests {
         for name in names.iter().map(String::as_str).chain(["other.backup"]) {
             fs::write(dir.path().join(name), "").expect("written");
         }
-        remove_oldest(dir.path(), 2).expect("removed");
-        assert_eq!(super::names(dir.path()).expect("listed"), names[1..]);
+        let write = |meta: BackupMeta| {
+            let file = fs::File::create(dir.path().join(file_name(&meta))).expect("created");
+            Frozen::default().write(file, &meta).expect("written");
+            file_name(&meta)
+        };
+        write(meta(2, 2));
+        let foreign = [write(BackupMeta {
+            group_id: Uuid::max(),
+            ..meta(1, 1)
+        })];
+        let spared = remove_oldest(dir.path(), 2, &[Uuid::nil()]).expect("removed");
+        assert_eq!(spared, foreign);
+        let left = super::names(dir.path()).expect("listed");
+        assert_eq!(left, [&foreign[..], &names[1..]].concat());
         assert!(dir.path().join("other.backup").exists());
     }
 

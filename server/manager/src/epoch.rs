@@ -11,10 +11,16 @@ use krakend_raft::GroupHandle;
 
 use crate::clock;
 
-fn advice(newer: u64) -> String {
+fn advice(state: &ClusterState, newer: u64) -> String {
+    let epoch = newer.saturating_add(1);
+    if state.lineage().next().is_none() {
+        // A group that was never restored may have formed on empty disks, and then its own backups lack everything.
+        return format!(
+            "if the managers have lost their data, stop them and restore the earlier group's newest backup into an empty directory with `--epoch {epoch}`. Newer files are this group's: `snapshot inspect` shows the group, and the log names the right file in `backup_dir`. Do nothing here if another group with the newer epoch is the one to keep"
+        );
+    }
     format!(
-        "stop this manager and restore its newest backup into an empty directory with `--epoch {}`, unless another group with the newer epoch is the one to keep",
-        newer.saturating_add(1)
+        "run `snapshot save`, stop this manager and restore that backup into an empty directory with `--epoch {epoch}`, unless another group with the newer epoch is the one to keep"
     )
 }
 
@@ -55,7 +61,7 @@ pub fn compare(
             theirs.1,
             ours.0,
             ours.1,
-            advice(theirs.0)
+            advice(&state, theirs.0)
         );
     }
 }
@@ -81,7 +87,7 @@ pub fn alarm(
             heard.1,
             ours.0,
             ours.1,
-            advice(heard.0)
+            advice(state, heard.0)
         ),
         since: clock::rfc3339(state.meta().time_ms),
         fleet: None,
@@ -107,8 +113,8 @@ pub fn foreign_nodes(
         .collect();
     let (epoch, name) = foreign.iter().max()?;
     Some(format!(
-        "{}, such as {name}, belong to an earlier group with epoch {epoch} and reject this group's leases, so they will stop taking versions: replace them, or run `snapshot save`, then {}",
+        "{}, such as {name}, belong to an earlier group with epoch {epoch} and reject this group's leases, so they take no versions from it for long. Replace them, or {}",
         plural(foreign.len(), "node"),
-        advice(*epoch)
+        advice(state, *epoch)
     ))
 }

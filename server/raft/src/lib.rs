@@ -34,7 +34,7 @@ pub use krakend_storage::{DiskSpace, Durations, Identity, SyncFault, WrittenBack
 pub use network::{MAX_COMMAND_BYTES, PeerService, PeerVerify, WrongAddress};
 pub use offline::{
     BackupContents, BackupMeta, Founded, Frozen, KindSize, OfflineError, RestoreOrder, Survey,
-    SurveyedMember, read_backup, recover, restore, survey, verify_backup,
+    SurveyedMember, peek_backup, read_backup, recover, restore, survey, verify_backup,
 };
 pub use supported::{LevelError, check_level, supported_level};
 pub use timers::Timers;

@@ -56,6 +56,13 @@ impl Frozen {
         })
     }
 
+    /// The ids of this group, and of those whose state it continues.
+    pub fn lineage(&self) -> Vec<Uuid> {
+        let state = &self.current.state;
+        let former = state.lineage().map(|it| it.group_id);
+        former.chain(state.meta().group_id).collect()
+    }
+
     /// Writes the backup, record by record. Blocks; `out` sets the pace.
     pub fn write<W: Write>(
         &self,
@@ -94,7 +101,7 @@ pub struct BackupContents {
 /// Verifies a backup's digest and structure without keeping its records: where it comes from, its length and SHA-256.
 pub fn verify_backup(file: &Path) -> Result<(BackupMeta, WrittenBackup), OfflineError> {
     let mut reader = BackupReader::open(file)?;
-    let meta = meta_of(&reader, file)?;
+    let meta = parse_meta(reader.meta(), file)?;
     for record in &mut reader {
         record?;
     }
@@ -102,8 +109,13 @@ pub fn verify_backup(file: &Path) -> Result<(BackupMeta, WrittenBackup), Offline
     Ok((meta, WrittenBackup { bytes, sha256 }))
 }
 
-fn meta_of(reader: &BackupReader, file: &Path) -> Result<BackupMeta, OfflineError> {
-    serde_json::from_slice(reader.meta()).map_err(|error| OfflineError::BackupContent {
+/// Reads a backup's origin from its head, without verifying the rest.
+pub fn peek_backup(file: &Path) -> Result<BackupMeta, OfflineError> {
+    parse_meta(&BackupReader::peek_meta(file)?, file)
+}
+
+fn parse_meta(meta: &[u8], file: &Path) -> Result<BackupMeta, OfflineError> {
+    serde_json::from_slice(meta).map_err(|error| OfflineError::BackupContent {
         file: file.into(),
         reason: format!("its head cannot be read: {error}"),
     })
@@ -116,7 +128,7 @@ pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
         reason,
     };
     let mut reader = BackupReader::open(file)?;
-    let meta = meta_of(&reader, file)?;
+    let meta = parse_meta(reader.meta(), file)?;
     let mut kinds: BTreeMap<&'static str, KindSize> = BTreeMap::new();
     let mut failure: Option<OfflineError> = None;
     let records = std::iter::from_fn(|| {

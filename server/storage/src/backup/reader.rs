@@ -70,6 +70,14 @@ impl BackupReader {
         })
     }
 
+    /// Reads only the metadata, without verifying the file.
+    pub fn peek_meta(path: &Path) -> Result<Vec<u8>, BackupError> {
+        let mut file = File::open(path).map_err(FileError::of("open", path))?;
+        let bytes = file.metadata().map_err(FileError::of("read", path))?.len();
+        let meta_bytes = verify_head(&mut file, path, bytes)?;
+        read_meta(&mut file, path, meta_bytes)
+    }
+
     /// The caller's metadata.
     pub fn meta(&self) -> &[u8] {
         &self.meta
