@@ -1,3 +1,4 @@
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{io::Read, time::Duration};
 
 use anyhow::{Context, anyhow, bail};
@@ -25,6 +26,8 @@ const MAX_PROBLEM: usize = 1 << 20;
 /// Asks managers over HTTP, the next one when one does not answer.
 pub struct ApiClient {
     servers: Vec<String>,
+    /// The index of the server that responded last. It is tried first, so that a frozen one costs a command only one timeout.
+    preferred: AtomicUsize,
     token: String,
     http: Http<Connector, Full<Bytes>>,
 }
@@ -99,6 +102,7 @@ impl ApiClient {
         Ok(Self {
             token: token(target.token)?,
             servers: target.servers,
+            preferred: AtomicUsize::new(0),
             http: Http::builder(TokioExecutor::new()).build(connector),
         })
     }
@@ -116,6 +120,7 @@ impl ApiClient {
     pub fn only(&self, server: &str) -> Self {
         Self {
             servers: vec![server.to_owned()],
+            preferred: AtomicUsize::new(0),
             token: self.token.clone(),
             http: self.http.clone(),
         }
@@ -128,7 +133,7 @@ impl ApiClient {
             ..Ask::default()
         };
         let mut failed = Vec::new();
-        for server in &self.servers {
+        for (_, server) in self.in_order() {
             match self.ask_one(server, &ask).await {
                 Ok(_) => return Ok(self.only(server)),
                 Err(reason) => failed.push(reason),
@@ -151,10 +156,21 @@ impl ApiClient {
         serde_json::from_slice(&body).with_context(|| format!("reading the answer of {path}"))
     }
 
+    /// Each server once with its index, beginning with the preferred one.
+    fn in_order(&self) -> impl Iterator<Item = (usize, &String)> {
+        let servers = self.servers.iter().enumerate().cycle();
+        let first = self.preferred.load(Ordering::Relaxed);
+        servers.skip(first).take(self.servers.len())
+    }
+
     async fn ask_any(&self, ask: &Ask) -> anyhow::Result<(StatusCode, Vec<u8>)> {
         let mut failed = Vec::new();
-        for server in &self.servers {
-            match self.ask_one(server, ask).await {
+        for (index, server) in self.in_order() {
+            let response = self.ask_one(server, ask).await;
+            if response.is_ok() {
+                self.preferred.store(index, Ordering::Relaxed);
+            }
+            match response {
                 Ok((status, body)) if status.is_success() => return Ok((status, body)),
                 // Another one may know a leader, or not be stopping.
                 Ok((status, body)) if tries_next(status, &body) => {
@@ -170,7 +186,7 @@ impl ApiClient {
     /// Begins to read what is got, which may be long; the body is the caller's to read.
     pub async fn open(&self, ask: &Ask) -> anyhow::Result<http::Response<Incoming>> {
         let mut failed = Vec::new();
-        for server in &self.servers {
+        for (_, server) in self.in_order() {
             let mut request = self.request(server, Method::GET, &ask.path)?;
             for (name, value) in &ask.headers {
                 request = request.header(*name, value);
@@ -434,5 +450,17 @@ mod tests {
             line.expect("a key").to_owned()
         };
         assert_eq!(key(), key());
+    }
+
+    #[tokio::test]
+    async fn a_manager_that_gave_no_response_is_not_tried_first_again() {
+        let (heard, mut requests) = unbounded_channel();
+        let servers = vec![listener(heard, "").await, manager("200 OK", "1").await];
+        let profiles = tempfile::NamedTempFile::new().expect("no profiles");
+        let client = client(servers, profiles.path());
+        for _ in 0..3 {
+            assert_eq!(client.get::<u8>("/v1/status").await.expect("read"), 1);
+        }
+        assert!(requests.try_recv().is_ok() && requests.try_recv().is_err());
     }
 }
