@@ -81,6 +81,9 @@ impl fmt::Display for GapKind {
                 f,
                 "include {name:?} is empty, because there is no file {path}; FC_PARTIALS names the directory of included files"
             ),
+            Self::Settings { name } if name == "*" => f.write_str(
+                "the template reads its settings, but no settings file was found; FC_SETTINGS names their directory",
+            ),
             Self::Settings { name } => write!(
                 f,
                 ".{name} is empty, because no settings file {name}.json was read; FC_SETTINGS names the directory of settings"

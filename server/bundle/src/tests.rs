@@ -304,6 +304,8 @@ fn a_settings_file_is_missed_however_it_is_reached() {
         r#"(dict "root" .).root.auth"#,
         r#"dig "auth" "on" false ."#,
         r#"get $ "auth""#,
+        r#"index . (print "au" "th")"#,
+        r#"pluck "auth" ."#,
     ] {
         let main = format!("{{ {{{{ if {condition} }}}}\"a\": 1{{{{ end }}}} }}");
         let gaps = publish(&main, &[]).expect(condition).preview.gaps;
@@ -332,6 +334,10 @@ fn a_template_that_looks_for_settings_and_finds_none_at_all_has_a_gap() {
     for main in [
         r#"{{ if hasKey . "a" }}{{ end }}"#,
         "{{ range . }}{{ end }}",
+        r#"{{ if index . "" }}{{ end }}"#,
+        r#"{{ if (merge (dict "x" 1) .).a }}{{ end }}"#,
+        r#"{{ if (omit (deepCopy .) "x").a }}{{ end }}"#,
+        "{{ range keys . }}{{ end }}",
     ] {
         let flexible = Flexible::load(&layout, main, &sources).expect(main);
         let options = krakend_template::RenderOptions::default();

@@ -75,6 +75,9 @@ impl<'a> Context<'a> {
     pub fn into_rendering(mut self) -> Rendering {
         let mut rendering = std::mem::take(&mut self.rendering);
         rendering.secrets = self.secrets.to_list();
+        for missing in &mut rendering.missing_settings {
+            missing.name = self.secrets.redact(&missing.name);
+        }
         for missing in &mut rendering.missing_includes {
             missing.name = self.secrets.redact(&missing.name);
         }

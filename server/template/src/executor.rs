@@ -1,7 +1,6 @@
 //! Executes `gotmpl`'s syntax tree with the semantics of Go's `text/template`.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use gotmpl::parse::{BranchNode, Expr, ListNode, Node, Number, PipeNode, SmolStr, TemplateNode};
 
@@ -10,6 +9,7 @@ use crate::context::Context;
 use crate::error::{Result, execution_error};
 use crate::functions::{self, Parameter};
 use crate::parse::{Definition, Definitions};
+use crate::settings_tracker::SettingsTracker;
 use crate::value::{Entries, Value};
 use crate::{ErrorKind, Rendering, TemplateError, format};
 
@@ -49,8 +49,7 @@ pub(crate) struct Executor<'a> {
     /// The variables of the current template, innermost last.
     variables: Vec<Binding<'a>>,
     depth: usize,
-    /// The dictionary of all settings files.
-    settings: Value,
+    settings: SettingsTracker,
 }
 
 impl<'a> Executor<'a> {
@@ -60,7 +59,7 @@ impl<'a> Executor<'a> {
             context,
             variables: Vec::new(),
             depth: 0,
-            settings: Value::Missing,
+            settings: SettingsTracker::default(),
         }
     }
 
@@ -82,8 +81,9 @@ impl<'a> Executor<'a> {
             let value = Value::from_json(json, &self.context.budget, 0)?;
             entries.insert(name.as_str().into(), value);
         }
-        self.settings = Value::map(entries);
-        Ok(self.settings.clone())
+        let root = Value::map(entries);
+        self.settings = SettingsTracker::new(&root);
+        Ok(root)
     }
 
     /// An error ends the rendering, so no error path restores the depth, variables or position.
@@ -201,9 +201,8 @@ impl<'a> Executor<'a> {
         let outer_variables = self.variables.len();
         let collection = self.evaluate_pipeline(&branch.pipe, dot)?;
         self.context.line = branch.pos.line;
-        if self.is_empty_settings(&collection) {
-            self.context.record_missing_settings("*");
-        }
+        self.settings
+            .check_iteration(&collection, &mut self.context);
         let loop_variables = self.variables.len();
         let mut has_run = false;
         for (key, item) in self.iterate(&collection, branch.pipe.decl.len())? {
@@ -333,51 +332,9 @@ impl<'a> Executor<'a> {
             literal => (literal_value(literal), &[][..]),
         };
         let receiver = receiver?;
-        self.note_missing_settings(&receiver, fields.iter().map(SmolStr::as_str));
+        let path = fields.iter().map(SmolStr::as_str);
+        self.settings.check_path(&receiver, path, &mut self.context);
         select_fields(receiver, fields, &arguments)
-    }
-
-    /// Records the settings file that is missing if `path` leads from `value` through the settings, as `.root.auth` can.
-    fn note_missing_settings<'p>(&mut self, value: &Value, path: impl Iterator<Item = &'p str>) {
-        let mut current = value.clone();
-        for key in path {
-            let Value::Map(map) = &current else { return };
-            let Some(next) = map.get(key) else {
-                if matches!(&self.settings, Value::Map(settings) if Rc::ptr_eq(map, settings)) {
-                    self.context.record_missing_settings(key);
-                }
-                return;
-            };
-            current = next;
-        }
-    }
-
-    fn is_empty_settings(&self, value: &Value) -> bool {
-        matches!((value, &self.settings), (Value::Map(map), Value::Map(settings))
-            if map.entries.borrow().is_empty() && Rc::ptr_eq(map, settings))
-    }
-
-    /// Like [`Self::note_missing_settings`], for the functions that look keys up. A computed key may be absent on purpose, so only literal ones count.
-    fn note_missing_lookup(&mut self, function: &str, operands: &[Expr], values: &[Value]) {
-        let (map, keys) = match function {
-            "index" | "get" => (values.first(), operands.get(1..)),
-            // One file may be optional, but without any the directory was probably not found.
-            "hasKey" if values.first().is_some_and(|it| self.is_empty_settings(it)) => {
-                (values.first(), operands.get(1..))
-            }
-            "dig" => (
-                values.last(),
-                operands.get(..values.len().saturating_sub(2)),
-            ),
-            _ => return,
-        };
-        let literals = keys.into_iter().flatten().map_while(|key| match key {
-            Expr::String(_, text) => Some(&**text),
-            _ => None,
-        });
-        if let Some(map) = map {
-            self.note_missing_settings(map, literals);
-        }
     }
 
     fn call_function(
@@ -407,8 +364,13 @@ impl<'a> Executor<'a> {
         }
         values.extend(arguments.piped);
         self.context.line = line;
-        self.note_missing_lookup(name, arguments.operands, &values);
-        function.call(name, values, &mut self.context)
+        self.settings.check_call(name, &values, &mut self.context);
+        let copies_settings = self.settings.is_copied_by(name, &values);
+        let result = function.call(name, values, &mut self.context)?;
+        if copies_settings {
+            self.settings.add_root(&result);
+        }
+        Ok(result)
     }
 
     /// A literal takes the type of its parameter where Go allows that: `2.0` can be an `int`.

@@ -21,6 +21,7 @@ mod parse;
 mod program;
 mod rendering;
 mod secrets;
+mod settings_tracker;
 mod value;
 mod variable_uses;
 
