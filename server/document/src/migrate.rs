@@ -39,18 +39,17 @@ pub enum MigrateError {
 /// # Errors
 /// See [`MigrateError`].
 pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migration, MigrateError> {
+    let format = actual_format(text, format);
     let parse = |text: &str| format.parse(text.trim_start_matches('\u{feff}'));
-    let is_partial = text
-        .trim_start_matches('\u{feff}')
-        .trim_start()
-        .starts_with('"');
+    let has_actions = text.contains("{{");
     let mut document = match parse(text) {
-        Ok(document) if is_configuration(&document) => document,
-        Err(error) if !text.contains("{{") && !is_partial => return Err(error.into()),
-        parsed => {
-            let is_template = parsed.is_err() || text.contains("{{");
-            return migrate_fragment(text, is_template, loads_plugins);
+        Ok(document) if is_configuration(&document) && !has_stray_long_name(&document) => document,
+        Ok(document) if is_configuration(&document) => {
+            return migrate_fragment(text, true, loads_plugins);
         }
+        // Partials are seldom valid by themselves, but have no version.
+        Err(error) if !has_actions && root_version(text).is_some() => return Err(error.into()),
+        _ => return migrate_fragment(text, has_actions && is_main_template(text), loads_plugins),
     };
     Syntax::of_document(&document).ok_or(MigrateError::UnknownVersion)?;
     let target = Target {
@@ -88,8 +87,26 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
     Ok(Migration { text, translation })
 }
 
-/// A settings file may have a `version` too, but lacks the sections, or has its namespaces where no configuration does.
-fn is_configuration(document: &Value) -> bool {
+/// Standard input and `.tmpl` files have no extension that names their format.
+fn actual_format(text: &str, named: Format) -> Format {
+    let text = text.trim_start_matches('\u{feff}');
+    // YAML would also accept some broken JSON.
+    let may_differ = named == Format::Json && !text.trim_start().starts_with('{');
+    let mut others = [Format::Yaml, Format::Toml]
+        .into_iter()
+        .filter(|_| may_differ);
+    let found = others.find(|it| it.parse(text).is_ok_and(|it| is_configuration(&it)));
+    found.unwrap_or(named)
+}
+
+/// Whether a template has a configuration's sections, or may get them from other files.
+fn is_main_template(text: &str) -> bool {
+    let mut words = SECTIONS.iter().chain(&["template", "include"]);
+    words.any(|word| !key_offsets(text, word).is_empty())
+}
+
+/// Whether a long name stands where a translation does not look, as below a YAML anchor.
+fn has_stray_long_name(document: &Value) -> bool {
     fn has_long_name(value: &Value) -> bool {
         match value {
             Value::Array(items) => items.iter().any(has_long_name),
@@ -99,9 +116,13 @@ fn is_configuration(document: &Value) -> bool {
             _ => false,
         }
     }
-    // The parts that a translation does not visit.
     let mut rest = document.clone();
     for_each_extra_config(&mut rest, &mut |_, extra| extra.clear());
+    has_long_name(&rest)
+}
+
+/// A settings file may have a `version` too, but lacks the sections, or has other things in them.
+fn is_configuration(document: &Value) -> bool {
     let is_label = |it: &Value| it.as_str().is_some_and(|it| it.parse::<u8>().is_err());
     let is_endpoint = |it: &Value| member(it, "endpoint").and(member(it, "backend")).is_some();
     let are_endpoints = |it: &Value| {
@@ -111,7 +132,6 @@ fn is_configuration(document: &Value) -> bool {
     member(document, "version").is_some_and(|it| !is_label(it))
         && member(document, "endpoints").is_none_or(|it| it.is_null() || are_endpoints(it))
         && SECTIONS.iter().any(|it| member(document, it).is_some())
-        && !has_long_name(&rest)
 }
 
 /// Only JSON is rewritten as a whole: YAML and TOML would lose their comments.
@@ -128,10 +148,10 @@ fn rewrite(
     Err(MigrateError::NeedsManualEdit(edits.join("\n")))
 }
 
-/// Only a template has its `version` changed: in a settings file it may be that of an API.
+/// Only a main file has its `version` changed: in a settings file it may be that of an API.
 fn migrate_fragment(
     text: &str,
-    is_template: bool,
+    is_main: bool,
     loads_plugins: bool,
 ) -> Result<Migration, MigrateError> {
     let note_at = |text: &str, offset: usize, message: String| Note {
@@ -175,18 +195,8 @@ fn migrate_fragment(
     if !obstacles.is_empty() {
         return Err(TranslateError { obstacles }.into());
     }
-    // Deeper ones are data. Outside of braces it is a root key in YAML and TOML, if it starts its line.
-    let is_root = |offset: &usize| match enclosing_braces(&renamed, *offset)[..] {
-        [] => renamed[..*offset].rsplit('\n').next().is_some_and(|line| {
-            line.trim_start_matches('\u{feff}')
-                .starts_with(['v', '"', '\''])
-        }),
-        [brace] => !renamed[..brace].trim_end().ends_with([':', '=']),
-        _ => false,
-    };
-    if let Some(offset) = version_digits(&renamed).into_iter().find(is_root) {
-        let has_section = |key: &&str| !key_offsets(text, key).is_empty();
-        if is_template && SECTIONS.iter().any(has_section) {
+    if let Some(offset) = root_version(&renamed) {
+        if is_main {
             let message = "changed \"version\" from 3 to 4".to_owned();
             translation.changes.push(note_at(&renamed, offset, message));
             renamed = with_version_4(&renamed, offset);
@@ -197,6 +207,21 @@ fn migrate_fragment(
                 .push(note_at(&renamed, offset, message));
         }
     }
+    let is_computed = |offset: &usize| {
+        let value =
+            renamed[offset + "version".len()..].trim_start_matches(['"', '\'', ' ', ':', '=']);
+        is_main && value.starts_with("{{")
+    };
+    if let Some(offset) = key_offsets(&renamed, "version")
+        .into_iter()
+        .find(is_computed)
+    {
+        let message =
+            "the template computes a \"version\"; if that is the syntax version, make it 4 by hand";
+        translation
+            .warnings
+            .push(note_at(&renamed, offset, message.to_owned()));
+    }
     translation.warnings.push(Note {
         location: "the file".to_owned(),
         message: "it was edited as text, like a template or a part of one; migrate every template, partial and settings file before KrakenD 3 renders them, or it ignores their long namespace names".to_owned(),
@@ -205,6 +230,20 @@ fn migrate_fragment(
         text: renamed,
         translation,
     })
+}
+
+/// The offset of the digit in the root's `version: 3`.
+fn root_version(text: &str) -> Option<usize> {
+    // Deeper ones are data. Outside of braces it is a root key in YAML and TOML, if it starts its line.
+    let is_root = |offset: &usize| match enclosing_braces(text, *offset)[..] {
+        [] => text[..*offset].rsplit('\n').next().is_some_and(|line| {
+            line.trim_start_matches('\u{feff}')
+                .starts_with(['v', '"', '\''])
+        }),
+        [brace] => !text[..brace].trim_end().ends_with([':', '=']),
+        _ => false,
+    };
+    version_digits(text).into_iter().find(is_root)
 }
 
 /// Where `name` stands as a whole word; some long names are prefixes of others.
@@ -389,5 +428,33 @@ mod tests {
         for text in [r#"{"version": 2, "endpoints": []}"#, r#"{"version": 3,}"#] {
             assert!(migrate(text, Format::Json, true).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn partials_that_are_no_documents_and_main_files_of_every_shape_are_migrated() {
+        for text in [
+            r#"{"extra_config": {"NAME": {}}}, {"extra_config": {"NAME": {}}}"#,
+            r#", {"extra_config": {"NAME": {}}},"#,
+            "- extra_config:\n    NAME: {}\n",
+            "version: V\nx-a: &a\n  NAME: {}\nextra_config: *a\n",
+            "version = V\n[extra_config.\"NAME\"]\n",
+            r#"{"version": V, {{ template "routes.tmpl" . }} }"#,
+        ] {
+            let before = text.replace('V', "3").replace("NAME", LONG);
+            let after = text
+                .replace('V', "4")
+                .replace("NAME", "modifier/lua-backend");
+            assert_eq!(
+                migrate(&before, Format::Json, false).expect(text).text,
+                after
+            );
+        }
+        let computed = r#"{"version": {{ env "V" }}, "endpoints": []}"#;
+        let migration = migrate(computed, Format::Json, false).expect("a template");
+        assert!(
+            migration.translation.warnings[0]
+                .message
+                .contains("by hand")
+        );
     }
 }

@@ -70,7 +70,8 @@ impl Migrate {
 fn describe(summary: &Summary) -> String {
     let file = &summary.file;
     let outcome = match (summary.changes.is_empty(), summary.written) {
-        (true, _) => format!("{file} needs no change"),
+        (true, _) if summary.warnings.is_empty() => format!("{file} needs no change"),
+        (true, _) => format!("{file} is unchanged"),
         (false, true) => format!("{file} is rewritten for syntax version 4"),
         (false, false) => format!("{file} was not written, because this is a dry run"),
     };
