@@ -137,7 +137,8 @@ fn url(host: &str, request: &Request) -> Result<Uri, http::uri::InvalidUri> {
 struct CallRecorder<'t> {
     series: &'t Arc<BackendSeries>,
     started: Instant,
-    outcome: Outcome,
+    /// `None` if the backend was skipped.
+    outcome: Option<Outcome>,
 }
 
 impl<'t> CallRecorder<'t> {
@@ -145,26 +146,29 @@ impl<'t> CallRecorder<'t> {
         CallRecorder {
             series,
             started: Instant::now(),
-            outcome: Outcome::Abandoned,
+            outcome: Some(Outcome::Abandoned),
         }
     }
 
     fn finish(mut self, result: &Result<Answer, CallError>) {
         self.outcome = match result {
             // `return_error_details` turns a failure into an incomplete response.
-            Ok(answer) if !answer.is_complete => Outcome::Error,
-            Ok(_) => Outcome::Answered,
-            Err(CallError::Timeout) => Outcome::Timeout,
+            Ok(answer) if !answer.is_complete => Some(Outcome::Error),
+            Ok(_) => Some(Outcome::Answered),
+            Err(CallError::Timeout) => Some(Outcome::Timeout),
             // The client's fault, not the backend's.
-            Err(CallError::BodyTooLarge) => Outcome::Abandoned,
-            Err(_) => Outcome::Error,
+            Err(CallError::BodyTooLarge) => Some(Outcome::Abandoned),
+            Err(CallError::Refused(refusal)) if refusal.is_skip => None,
+            Err(_) => Some(Outcome::Error),
         };
     }
 }
 
 impl Drop for CallRecorder<'_> {
     fn drop(&mut self) {
-        self.series.record(self.outcome, self.started.elapsed());
+        if let Some(outcome) = self.outcome {
+            self.series.record(outcome, self.started.elapsed());
+        }
     }
 }
 

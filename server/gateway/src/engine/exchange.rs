@@ -131,6 +131,8 @@ pub struct Refusal {
     /// Of the message, where it is no plain text.
     pub content_type: Option<http::HeaderValue>,
     pub headers: HeaderMap,
+    /// A condition in the configuration has skipped the backend, so there is no call to count.
+    pub is_skip: bool,
 }
 
 impl Refusal {
@@ -140,6 +142,7 @@ impl Refusal {
             message: message.into(),
             content_type: None,
             headers: HeaderMap::new(),
+            is_skip: false,
         }
     }
 }

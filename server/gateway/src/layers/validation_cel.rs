@@ -290,14 +290,18 @@ impl Checked {
     async fn pass(&self, request: Request) -> Result<Answer, CallError> {
         let now = now();
         let failed = self.before.failed(|name| of_request(name, &request, &now));
-        failed.map_or(Ok(()), |number| Err(denied(number)))?;
+        if let Some(number) = failed {
+            let mut refusal = denied(number);
+            refusal.is_skip = true;
+            return Err(CallError::Refused(refusal));
+        }
         let answer = self.next.call(request).await?;
         if !answer.errors.is_empty() {
             // KrakenD asks nothing of an answer of which a part is missing.
             return Ok(answer);
         }
         let failed = self.after.failed(|name| of_answer(name, &answer, &now));
-        failed.map_or(Ok(answer), |number| Err(denied(number)))
+        failed.map_or(Ok(answer), |number| Err(CallError::Refused(denied(number))))
     }
 }
 
@@ -307,10 +311,9 @@ impl Proxy for Checked {
     }
 }
 
-fn denied(number: usize) -> CallError {
+fn denied(number: usize) -> Box<Refusal> {
     let message = format!("request aborted by evaluator #{number}");
-    let refusal = Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, message);
-    CallError::Refused(Box::new(refusal))
+    Box::new(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, message))
 }
 
 /// What an endpoint's expressions ask of a token, which its check calls.

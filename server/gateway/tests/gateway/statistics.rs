@@ -124,3 +124,16 @@ async fn failures_that_no_status_of_an_endpoint_shows_are_counted() {
     assert_eq!(statuses, [[(431, 1)].into(), [(504, 1)].into()]);
     assert_eq!(interval.backends[0].errors, 1);
 }
+
+#[tokio::test]
+async fn a_backend_that_its_condition_skips_is_not_counted() {
+    let backend = Backend::start().await;
+    let gateway = Gateway::unconfigured();
+    let members = r#""endpoints": [{"endpoint": "/a", "backend": [{"url_pattern": "/always"},
+        {"url_pattern": "/never", "extra_config": {"validation/cel": [{"check_expr": "req_method == 'PUT'"}]}}]}]"#;
+    gateway.apply_members(&backend, members);
+    gateway.get("/a").await;
+    let interval = gateway.statistics.take_interval();
+    let calls: u64 = interval.backends.iter().map(|it| it.calls).sum();
+    assert_eq!(calls, 1);
+}
