@@ -58,11 +58,19 @@ pub fn covers(declared: &str, candidate: &str) -> bool {
         && (declared.1.is_empty() || declared.1 == candidate.1)
 }
 
+/// As [`covers`]. A removed endpoint's 404s are reported as `client-errors`, so declaring those by name excuses the removal too.
+fn excuses(declared: &str, candidate: &str) -> bool {
+    let removed = candidate.strip_prefix("removed:");
+    let as_reported = removed.filter(|_| declared.contains('/'));
+    covers(declared, candidate)
+        || as_reported.is_some_and(|it| covers(declared, &format!("client-errors:{it}")))
+}
+
 /// The changes that a staged rollout would take for faults, each with the flag that declares it.
 pub fn undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> Option<String> {
     let open = diff.declarable.iter();
     let open: Vec<_> = open
-        .filter(|it| !declared.iter().any(|known| covers(known, &it.expect)))
+        .filter(|it| !declared.iter().any(|known| excuses(known, &it.expect)))
         .collect();
     let listed = open.iter().take(MAX_LISTED);
     let mut lines: Vec<_> = listed
@@ -140,6 +148,13 @@ mod tests {
             "{text}"
         );
         assert_eq!(unmatched(&diff, &declared), ["rejections-gone:/admin"]);
-        assert_eq!(undeclared(&diff, &["Removed:/o*".to_owned()]), None);
+        for (declared, is_excused) in [
+            ("Removed:/o*", true),
+            ("client-errors:/o*", true),
+            ("client-errors", false),
+        ] {
+            let text = undeclared(&diff, &[declared.to_owned()]);
+            assert_eq!(text.is_none(), is_excused, "{declared}");
+        }
     }
 }
