@@ -113,7 +113,7 @@ pub fn foreign_nodes(
         .collect();
     let (epoch, name) = foreign.iter().max()?;
     Some(format!(
-        "{}, such as {name}, belong to an earlier group with epoch {epoch} and reject this group's leases, so they take no versions from it for long. Replace them, or {}",
+        "the nodes of an earlier group with epoch {epoch} ({}, such as {name}) reject this group's leases, and cannot take its versions. Replace them, or {}",
         plural(foreign.len(), "node"),
         advice(state, *epoch)
     ))
