@@ -112,6 +112,17 @@ impl<'a> Statistics<'a> {
         self.day.extend_from_slice(&former.day);
     }
 
+    /// For an endpoint that the other version lacks. Nodes that once had it count its 404s under its name, which is no baseline.
+    fn without_baselines(mut self) -> Self {
+        let intervals = self.all.iter_mut().chain(&mut self.warm);
+        intervals.for_each(|it| it.old.clear());
+        Self {
+            all: self.all,
+            warm: self.warm,
+            ..Self::default()
+        }
+    }
+
     fn has_baseline(&self) -> bool {
         self.all.iter().any(|it| !it.old.is_empty()) || self.past.iter().any(|it| !it.is_empty())
     }
@@ -234,7 +245,11 @@ impl<'a> Target<'a> {
                     method: method.into(),
                     path: path.into(),
                 },
-                statistics,
+                statistics: if impact.is_added {
+                    statistics.without_baselines()
+                } else {
+                    statistics
+                },
                 impact: impact.clone(),
                 endpoints: vec![(path, method)],
             })

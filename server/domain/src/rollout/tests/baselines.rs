@@ -91,6 +91,20 @@ fn a_new_endpoint_that_failed_in_one_attempt_fails_in_the_next() {
 }
 
 #[test]
+fn the_404s_of_an_endpoint_that_is_added_again_are_no_baseline() {
+    let added = EndpointImpact {
+        is_changed: true,
+        is_added: true,
+        ..EndpointImpact::default()
+    };
+    let world = rolled_out(3, orders(added), |_, version| match version {
+        1 => with_status(404, 200),
+        _ => with_status(401, 40),
+    });
+    ends(&world, Phase::Complete, "");
+}
+
+#[test]
 fn new_redirects_are_a_finding_and_revalidations_are_not() {
     let with = |status| {
         rolled_out(2, Impact::default(), move |_, version| {
