@@ -21,13 +21,17 @@ const KUBERNETES_VERSIONS: [&str; 2] = ["1.27", "1.34"];
 const VALUES_FILES: [&str; 2] = ["ci/minimal-values.yaml", "ci/full-values.yaml"];
 
 /// A `--set` on top of the minimal values, and what its rejection must mention.
-const INVALID_VALUES: [(&str, &str); 7] = [
+const INVALID_VALUES: [(&str, &str); 8] = [
     ("managers.replicas=2", "replicas"),
     ("fleets.default.replica=3", "replica"),
     ("fleets.Shop.replicas=3", "Shop"),
     ("fleets.default.rollout.verify=soon", "verify"),
     ("fleets.default.existingConfigMap=other", "either config"),
     ("fleets.shop.files.a=text", "files need a config"),
+    (
+        "fleets.default.files.a/b=1x,fleets.default.files.a__b=2x",
+        "share the key",
+    ),
     (
         "fullnameOverride=a-name-that-is-too-long-for-the-name-of-a-job",
         "40 characters",
@@ -176,6 +180,18 @@ fn check_rendering(helm: &Helm) -> Result<()> {
     ensure!(
         with_dollar.contains("\"$$(A)\"") && with_dollar.contains("\"$(POD_NAME)."),
         "only the user's settings must be escaped from Kubernetes' expansion"
+    );
+
+    let restore = [
+        "-s",
+        "templates/publish.yaml",
+        "--set",
+        "managers.restore=true",
+    ];
+    let jobs = helm.render(minimal, &restore)?;
+    ensure!(
+        jobs.contains("hook: pre-install") && !jobs.contains("post-install,"),
+        "a restore must replace a leftover publication, and make none itself"
     );
 
     for (assignment, expected) in INVALID_VALUES {

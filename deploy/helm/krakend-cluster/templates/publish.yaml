@@ -10,6 +10,9 @@
 {{- range $path, $content := merge (dict $values.configName $text) $values.files }}
 {{- /* A key cannot hold a slash. */}}
 {{- $key := replace "/" "__" $path }}
+{{- if hasKey $data $key }}
+{{- fail (printf "fleets.%s: two files would share the key %s, because a slash becomes __: rename one" $fleet $key) }}
+{{- end }}
 {{- $_ := set $data $key $content }}
 {{- $items = append $items (dict "key" $key "path" $path) }}
 {{- end }}
@@ -45,6 +48,30 @@ spec:
   (printf "--on-failure=%s" $rollout.onFailure)
   (printf "--approval=%t" $rollout.approval)
 }}
+{{- if and $.Values.managers.restore $.Release.IsInstall }}
+---
+# Uninstalling leaves hooks behind. One that still waits for the managers would publish over the backup, so this Job replaces it.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $prefix }}-publish-{{ $fleet }}
+  {{- include "krakend.metadata" $context | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-install
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  template:
+    metadata:
+      {{- include "krakend.podMetadata" $context | nindent 6 }}
+    spec:
+      {{- include "krakend.pod" $context | nindent 6 }}
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      containers:
+        - name: nothing
+          {{- include "krakend.container" (dict "root" $ "image" $.Values.managers.image "resources" $.Values.jobs.resources) | nindent 10 }}
+          args: [--version]
+{{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -76,6 +103,8 @@ metadata:
 spec:
   {{- include "krakend.pod" . | nindent 2 }}
   restartPolicy: Never
+  # As process 1 the command ignores SIGTERM, and a deleted Job must not publish half a minute later.
+  terminationGracePeriodSeconds: 1
   automountServiceAccountToken: false
   initContainers:
     # The join secret authenticates the manager that sends the CA certificate.
