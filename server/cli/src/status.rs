@@ -166,9 +166,16 @@ fn lives(node: &api::Node) -> bool {
 }
 
 pub fn rollout(fleet: &api::Fleet, nodes: &[api::Node]) -> Rollout {
+    // After a restart of the fleet, its newest version may still be one that failed.
+    let is_settled =
+        (fleet.rollout.as_ref()).is_some_and(|it| it.phase == api::RolloutPhase::Complete);
+    let version = fleet
+        .completed_version
+        .filter(|_| is_settled)
+        .or(fleet.version);
     let mut rollout = Rollout {
         fleet: fleet.name.clone(),
-        version: fleet.version,
+        version,
         ..Rollout::default()
     };
     for node in nodes
@@ -176,9 +183,9 @@ pub fn rollout(fleet: &api::Fleet, nodes: &[api::Node]) -> Rollout {
         .filter(|it| it.fleet == fleet.name && lives(it))
     {
         rollout.nodes += 1;
-        if node.applied_version >= fleet.version && fleet.version.is_some() {
+        if node.applied_version >= version && version.is_some() {
             rollout.applied += 1;
-        } else if node.refusal.is_some() && node.desired_version == fleet.version {
+        } else if node.refusal.is_some() && node.desired_version == version {
             rollout.refused += 1;
         }
     }
