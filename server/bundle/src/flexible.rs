@@ -213,6 +213,24 @@ impl Flexible {
         missing.map(settings_gap).collect()
     }
 
+    /// The paths that a rendering tries to include, also if it then fails.
+    pub(crate) fn requested_includes(
+        &self,
+        files: &dyn FileSource,
+        variables: &mut dyn FnMut(&str) -> Variable,
+        options: &RenderOptions,
+    ) -> BTreeSet<String> {
+        let mut host = FileHost {
+            flexible: self,
+            files,
+            variables,
+            includes: BTreeMap::new(),
+            requested: BTreeSet::new(),
+        };
+        let _ = self.program.render(&self.settings, &mut host, options);
+        host.requested
+    }
+
     /// # Errors
     /// The template fails, exceeds a limit, or needs a function that only a real KrakenD has.
     pub fn render(
@@ -226,6 +244,7 @@ impl Flexible {
             files,
             variables,
             includes: BTreeMap::new(),
+            requested: BTreeSet::new(),
         };
         let rendering = self.program.render(&self.settings, &mut host, options)?;
         let settings = rendering.missing_settings.into_iter().map(settings_gap);
@@ -305,6 +324,7 @@ struct FileHost<'h> {
     files: &'h dyn FileSource,
     variables: &'h mut dyn FnMut(&str) -> Variable,
     includes: BTreeMap<String, String>,
+    requested: BTreeSet<String>,
 }
 
 impl Host for FileHost<'_> {
@@ -314,6 +334,7 @@ impl Host for FileHost<'_> {
 
     fn include(&mut self, name: &str) -> Result<Option<String>, String> {
         let path = self.flexible.include_path(name);
+        self.requested.insert(path.clone());
         if let Some(text) = self.includes.get(&path) {
             return Ok(Some(text.clone()));
         }

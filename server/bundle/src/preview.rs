@@ -170,18 +170,33 @@ impl<'p> Previewer<'p> {
     /// for them, without the functions that it lacks.
     pub fn missing_inputs(&self) -> Vec<Gap> {
         let mut variables = |name: &str| self.variable(name, Unknown::EmptyWhenComputed);
-        let options = RenderOptions {
-            skips_unsupported: true,
-            ..RenderOptions::default()
-        };
         let mut gaps = self.flexible.missing_settings();
-        let rendered = self.flexible.render(self.files, &mut variables, &options);
-        for gap in rendered.into_iter().flat_map(|it| it.gaps) {
+        let rendered =
+            skipping_options().map(|it| self.flexible.render(self.files, &mut variables, &it));
+        for gap in rendered.into_iter().flatten().flat_map(|it| it.gaps) {
             if gap.kind != GapKind::Value && gaps.iter().all(|it| it.kind != gap.kind) {
                 gaps.push(gap);
             }
         }
         gaps
+    }
+
+    /// The paths that a node or a real KrakenD may include. A `*` stands for a variable's value.
+    pub fn possible_includes(&self) -> BTreeSet<String> {
+        let mut known = |name: &str| self.variable(name, Unknown::EmptyWhenComputed);
+        let mut any = |_: &str| Variable::Plain("*".to_owned());
+        let mut paths = BTreeSet::new();
+        for options in skipping_options() {
+            paths.extend(
+                self.flexible
+                    .requested_includes(self.files, &mut known, &options),
+            );
+            paths.extend(
+                self.flexible
+                    .requested_includes(self.files, &mut any, &options),
+            );
+        }
+        paths
     }
 
     /// Renders once for all nodes, with the publisher's values for computed variables. `None` if references cannot express the result.
@@ -403,4 +418,12 @@ fn reference<'r>(name: &'r str, kind: Kind, default: Option<&'r str>) -> Referen
         name,
         default,
     }
+}
+
+/// Options that skip the functions which only KrakenD has, and take each branch of a condition on them.
+fn skipping_options() -> [RenderOptions; 2] {
+    ["", "true"].map(|result| RenderOptions {
+        unsupported_result: Some(result),
+        ..RenderOptions::default()
+    })
 }

@@ -353,7 +353,7 @@ fn a_function_that_only_krakend_has_hides_no_missing_input() {
         ..Layout::default()
     };
     let sources = StoredSources([].into());
-    let main = r#"{{ now | date "2006" }}{{ index . "auth" }}{{ include (print "a" ".json") }}"#;
+    let main = r#"{{ now | date "2006" }}{{ index . "auth" }}{{ if semverCompare "1" "1" }}{{ include (print "a" ".json") }}{{ end }}"#;
     let flexible = Flexible::load(&layout, main, &sources).expect("parsed");
     let previewer = Previewer::new(&flexible, &sources, &BTreeMap::new(), &|_| None, false);
     assert_eq!(previewer.expect("no secrets").missing_inputs().len(), 2);

@@ -108,6 +108,10 @@ impl<'a> Context<'a> {
         push_warning(&mut self.rendering.missing_settings, missing);
     }
 
+    pub fn unsupported_result(&self) -> &'static str {
+        self.options.unsupported_result.unwrap_or_default()
+    }
+
     pub fn read_variable(&mut self, name: &str) -> Result<String> {
         Ok(match self.host.variable(name) {
             Variable::Plain(text) => text,

@@ -346,7 +346,7 @@ impl<'a> Executor<'a> {
         let line = self.context.line;
         // Parsing rejects unknown functions, and rendering the unsupported ones, unless it skips them.
         let Some(function) = functions::find(name) else {
-            return Ok(Value::String("".into()));
+            return Ok(self.context.unsupported_result().into());
         };
         function.check_argument_count(name, arguments.len())?;
         let mut values = Vec::with_capacity(arguments.len());

@@ -89,7 +89,7 @@ impl Program {
             .definitions
             .values()
             .find_map(|it| it.unsupported.clone())
-            .filter(|_| !options.skips_unsupported)
+            .filter(|_| options.unsupported_result.is_none())
         {
             return Err(error);
         }

@@ -10,8 +10,8 @@ pub struct RenderOptions {
     /// Treats a value that is exactly a placeholder as the empty string in conditions, defaults,
     /// `eq` and `ne`. Rendering with and without this option shows both sides of a condition.
     pub placeholders_are_empty: bool,
-    /// Lets unsupported functions return the empty string. The text is then wrong, but shows which inputs are missing.
-    pub skips_unsupported: bool,
+    /// Lets unsupported functions return this text. The output is then wrong, but shows which inputs are read or missing.
+    pub unsupported_result: Option<&'static str>,
     pub timeout: Duration,
     pub max_output_bytes: usize,
 }
@@ -20,7 +20,7 @@ impl Default for RenderOptions {
     fn default() -> Self {
         Self {
             placeholders_are_empty: false,
-            skips_unsupported: false,
+            unsupported_result: None,
             timeout: Duration::from_secs(10),
             max_output_bytes: 16 << 20,
         }

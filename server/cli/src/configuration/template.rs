@@ -2,6 +2,7 @@
 
 mod detection;
 mod gaps;
+mod includes;
 mod layout;
 mod scripts;
 mod with_krakend;
@@ -20,7 +21,7 @@ use krakend_bundle::{
 use super::source::listed;
 use crate::{client::ApiClient, nodes};
 
-use detection::{is_certainly_template, reads_variables};
+use detection::{has_commented_actions, is_certainly_template, reads_variables};
 pub use detection::{is_single_template, may_be_template};
 pub use layout::recorded_layout;
 pub use scripts::{possible_paths, selectable_paths};
@@ -72,6 +73,9 @@ impl TemplateRequest<'_> {
         let previewer =
             Previewer::new(&flexible, &files, self.values, &environment, has_references)?
                 .with_examples(self.examples);
+        for (path, text) in includes::matching_files(&files, &previewer.possible_includes()) {
+            sources.extend(stored_name(&path).map(|name| (name, text)));
+        }
         let mut notes = Vec::new();
         let preview = match self.preview(&previewer).await {
             Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
@@ -121,11 +125,12 @@ impl TemplateRequest<'_> {
         }))
     }
 
-    /// Like KrakenD, takes a valid document that is no valid template as it is, unless that would leave a variable unfilled.
+    /// Like KrakenD, takes a valid document that is no valid template as it is, unless that would leave a variable unfilled or drop an action.
     fn is_plain_after(&self, error: &FlexibleError) -> bool {
         error.falls_back_to_raw_file()
             && !is_certainly_template(self.main, self.text)
             && !reads_variables(self.text)
+            && !has_commented_actions(self.main, self.text)
     }
 
     /// Nodes render only where they must, so that other bundles stay readable for every node.

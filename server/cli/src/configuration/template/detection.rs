@@ -29,7 +29,7 @@ pub(super) fn reads_variables(text: &str) -> bool {
 }
 
 /// Authors put actions into comments to keep the file valid for their editor. A conversion to JSON would drop them.
-fn has_commented_actions(main: &str, text: &str) -> bool {
+pub(super) fn has_commented_actions(main: &str, text: &str) -> bool {
     let comments = text.lines().filter_map(|it| Some(it.split_once('#')?.1));
     let mut words = comments
         .flat_map(actions)
