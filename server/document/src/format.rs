@@ -7,6 +7,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_yaml_ng::Value as Yaml;
 
+use crate::tree::for_each_extra_config;
+
 /// The format of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -53,10 +55,13 @@ impl Format {
             Self::Yaml => parse_yaml(text).map_err(|error| error.to_string()),
             Self::Toml => parse_toml(text),
         };
-        parsed.map_err(|reason| FormatError {
+        let mut document = parsed.map_err(|reason| FormatError {
             format: self,
             reason,
-        })
+        })?;
+        // The walk merges each `extra_config` that is a list, as after a stray dash in YAML.
+        for_each_extra_config(&mut document, &mut |_, _| {});
+        Ok(document)
     }
 
     /// The text as JSON. JSON itself is passed on unchecked, so that the gateway's check can name lines and causes.
@@ -98,6 +103,11 @@ fn from_yaml_mapping(mapping: serde_yaml_ng::Mapping) -> Result<Value, serde_yam
         match (from_yaml(key)?, from_yaml(value)?) {
             (key, Value::Array(bases)) if key == "<<" => merged.extend(bases),
             (key, base) if key == "<<" => merged.push(base),
+            (Value::Array(_) | Value::Object(_), _) => {
+                return Err(serde::de::Error::custom(
+                    "a key is a mapping or a list; if that is a template's {{ … }}, set FC_ENABLE=1",
+                ));
+            }
             (Value::String(key), value) => drop(members.insert(key, value)),
             (key, value) => drop(members.insert(key.to_string(), value)),
         }
@@ -172,5 +182,13 @@ mod tests {
             assert!(error.contains("line 2"), "{error}");
             assert!(!error.contains("hunter2"), "{error}");
         }
+    }
+
+    #[test]
+    fn an_action_is_no_yaml_and_a_list_of_namespaces_is_one_object() {
+        let error = Format::Yaml.parse("extra_config: {{ marshal .s }}");
+        assert!(error.is_err_and(|it| it.to_string().contains("FC_ENABLE")));
+        let parsed = Format::Yaml.parse("extra_config:\n- a: 1\n- b: 2\n");
+        assert_eq!(parsed, Ok(json!({"extra_config": {"a": 1, "b": 2}})));
     }
 }

@@ -11,9 +11,9 @@ mod translate;
 mod tree;
 
 pub use format::{Format, FormatError};
-pub use migrate::{MigrateError, Migration, migrate};
+pub use migrate::{MigrateError, Migration, migrate, migrate_settings};
 pub use namespaces::{ALIASES, is_protecting, short_namespace};
 pub use protection::missing_protections;
 pub use syntax::Syntax;
 pub use translate::{Note, Target, TranslateError, Translation, shorten_namespaces, translate};
-pub use tree::for_each_namespace;
+pub use tree::{for_each_namespace, merged_objects};

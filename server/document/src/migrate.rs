@@ -42,13 +42,19 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
     let format = actual_format(text, format);
     let parse = |text: &str| format.parse(text.trim_start_matches('\u{feff}'));
     let has_actions = text.contains("{{");
+    let is_partial = text
+        .trim_start_matches('\u{feff}')
+        .trim_start()
+        .starts_with('"');
     let mut document = match parse(text) {
         Ok(document) if is_configuration(&document) && !has_stray_long_name(&document) => document,
         Ok(document) if is_configuration(&document) => {
             return migrate_fragment(text, true, loads_plugins);
         }
         // Partials are seldom valid by themselves, but have no version.
-        Err(error) if !has_actions && root_version(text).is_some() => return Err(error.into()),
+        Err(error) if !has_actions && !is_partial && root_version(text).is_some() => {
+            return Err(error.into());
+        }
         _ => return migrate_fragment(text, has_actions && is_main_template(text), loads_plugins),
     };
     Syntax::of_document(&document).ok_or(MigrateError::UnknownVersion)?;
@@ -85,6 +91,14 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
         None => rewrite(&document, format, &translation)?,
     };
     Ok(Migration { text, translation })
+}
+
+/// Migrates a file that is known to hold a template's settings. Its `version` stays, however much it resembles a configuration.
+///
+/// # Errors
+/// See [`MigrateError`].
+pub fn migrate_settings(text: &str, loads_plugins: bool) -> Result<Migration, MigrateError> {
+    migrate_fragment(text, false, loads_plugins)
 }
 
 /// Standard input and `.tmpl` files have no extension that names their format.
@@ -124,7 +138,9 @@ fn has_stray_long_name(document: &Value) -> bool {
 /// A settings file may have a `version` too, but lacks the sections, or has other things in them.
 fn is_configuration(document: &Value) -> bool {
     let is_label = |it: &Value| it.as_str().is_some_and(|it| it.parse::<u8>().is_err());
-    let is_endpoint = |it: &Value| member(it, "endpoint").and(member(it, "backend")).is_some();
+    let is_endpoint = |it: &Value| {
+        member(it, "endpoint").is_some() && member(it, "backend").is_some_and(|it| !it.is_string())
+    };
     let are_endpoints = |it: &Value| {
         it.as_array()
             .is_some_and(|it| it.is_empty() || it.iter().any(is_endpoint))

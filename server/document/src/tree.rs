@@ -50,13 +50,27 @@ pub(crate) fn route(endpoint: &Value) -> String {
     format!("{method} /{}", path.strip_prefix('/').unwrap_or(path))
 }
 
-/// Calls `visit` with each `extra_config` and a description of its owner, such as `endpoint GET /a`.
+/// A list of objects as the one object that KrakenD reads in its place; later keys win. `None` for any other value.
+pub fn merged_objects(list: &Value) -> Option<Value> {
+    let objects = list.as_array()?.iter().map(Value::as_object);
+    let objects: Vec<_> = objects.collect::<Option<_>>()?;
+    let members = objects.into_iter().flat_map(Map::clone);
+    Some(Value::Object(members.collect()))
+}
+
+/// Calls `visit` with each `extra_config` and a description of its owner, such as `endpoint GET /a`. Merges one that is a list.
 pub(crate) fn for_each_extra_config(
     document: &mut Value,
     visit: &mut dyn FnMut(&str, &mut Map<String, Value>),
 ) {
     let mut visit_owner = |location: &str, owner: &mut Value| {
-        if let Some(Value::Object(extra)) = member_mut(owner, "extra_config") {
+        let Some(extra) = member_mut(owner, "extra_config") else {
+            return;
+        };
+        if let Some(merged) = merged_objects(extra) {
+            *extra = merged;
+        }
+        if let Value::Object(extra) = extra {
             visit(location, extra);
         }
     };
@@ -82,8 +96,8 @@ pub fn for_each_namespace(document: &Value, visit: &mut dyn FnMut(&str, &Value))
     let parents = parents.chain(objects(document, "async_agent"));
     let inner = parents.flat_map(|parent| [parent].into_iter().chain(objects(parent, "backend")));
     for owner in [document].into_iter().chain(inner) {
-        let extra = member(owner, "extra_config").and_then(Value::as_object);
-        for (name, options) in extra.into_iter().flatten() {
+        let extra = objects(owner, "extra_config").iter();
+        for (name, options) in extra.filter_map(Value::as_object).flatten() {
             visit(crate::short_namespace(name), options);
         }
     }

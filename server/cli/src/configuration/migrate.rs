@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use krakend_document::{Format, MigrateError, Note, migrate};
+use krakend_document::{Format, MigrateError, Note, migrate, migrate_settings};
 use krakend_log::{console, tell};
 use serde::Serialize;
 
@@ -37,16 +37,18 @@ impl Migrate {
         // UTF-8 keeps its byte order mark; anything else is written as UTF-8, which is all that KrakenD reads.
         let text = String::from_utf8(bytes.clone()).or_else(|_| krakend_settings::decode(&bytes));
         let text = text.with_context(|| format!("reading {file}"))?;
-        let migration =
-            migrate(&text, Format::of_path(&self.file), self.keep_plugins).map_err(|error| {
-                let advice = match error {
-                    MigrateError::Translate(_) => {
-                        "\n--keep-plugins migrates it for KrakenD Enterprise"
-                    }
-                    _ => "",
-                };
-                anyhow::anyhow!("{file} was not changed: {error}{advice}")
-            })?;
+        let migration = if is_settings_file(&self.file) {
+            migrate_settings(&text, self.keep_plugins)
+        } else {
+            migrate(&text, Format::of_path(&self.file), self.keep_plugins)
+        };
+        let migration = migration.map_err(|error| {
+            let advice = match error {
+                MigrateError::Translate(_) => "\n--keep-plugins migrates it for KrakenD Enterprise",
+                _ => "",
+            };
+            anyhow::anyhow!("{file} was not changed: {error}{advice}")
+        })?;
         let lines = |notes: &[Note]| notes.iter().map(ToString::to_string).collect();
         let summary = Summary {
             file,
@@ -65,6 +67,18 @@ impl Migrate {
         }
         output.print(&summary, describe)
     }
+}
+
+/// Whether the file lies in the directory that `FC_SETTINGS` names, or in `settings` or one of its stages.
+fn is_settings_file(path: &Path) -> bool {
+    let Ok(path) = path.canonicalize() else {
+        return false;
+    };
+    let named = std::env::var_os("FC_SETTINGS").and_then(|it| Path::new(&it).canonicalize().ok());
+    let mut parents = path.ancestors().skip(1).take(2);
+    let is_inside = path.parent() == named.as_deref() || parents.any(|it| it.ends_with("settings"));
+    let is_main = path.file_stem().is_some_and(|it| it == "krakend");
+    is_inside && !is_main && path.extension().is_some_and(|it| it == "json")
 }
 
 fn describe(summary: &Summary) -> String {

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use krakend_document::short_namespace;
+use krakend_document::{merged_objects, short_namespace};
 use krakend_redact::push_token;
 use serde_json::{Map, Value};
 
@@ -149,10 +149,12 @@ impl Conversion<'_> {
         }
     }
 
-    /// An empty list is an empty map: so some languages write one.
+    /// A list of objects is merged into one map. Some languages write an empty map as an empty list.
     fn map<'v>(&mut self, value: &'v Value, kind: Option<Kind>) -> Cow<'v, Value> {
+        if let Some(merged) = merged_objects(value) {
+            return Cow::Owned(self.map(&merged, kind).into_owned());
+        }
         match (value, kind) {
-            (Value::Array(items), _) if items.is_empty() => Cow::Owned(Value::Object(Map::new())),
             (Value::Object(map), None) => {
                 let read = map.iter().map(|(name, options)| {
                     let is_router = short_namespace(name) == "router";
@@ -320,5 +322,16 @@ mod tests {
         for text in ["3.0", " 3", "", "$PORT", "+-3", "0x"] {
             assert_eq!(parsed(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn a_list_of_objects_is_one_map() {
+        let document = |extra: Value, mapping: Value| serde_json::json!({"extra_config": extra, "endpoints": [{"backend": [{"mapping": mapping}]}]});
+        let map = serde_json::json!({"a": "b"});
+        let list = Value::from(vec![map.clone()]);
+        assert_eq!(
+            *as_krakend_reads(&document(list.clone(), list)),
+            document(map.clone(), map)
+        );
     }
 }
