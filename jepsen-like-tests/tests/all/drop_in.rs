@@ -405,3 +405,24 @@ async fn a_reload_reads_a_changed_script_although_the_document_is_the_same() -> 
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_reload_refuses_a_template_that_no_longer_renders() -> Result<()> {
+    let project = Project::new()?;
+    let named = |name: &str| project.document(&json!({"@name": name}));
+    project.write("krakend.json", named("{{ lower `A` }}"))?;
+    let environment = [("FC_ENABLE", "1")];
+    let process = project.start("run -c krakend.json", &environment).await?;
+    project.write("krakend.json", named("{{ lowr `A` }}"))?;
+    kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
+    until("the reload is refused", LIMIT, || async {
+        let log = project.log();
+        Ok(if log.contains("cannot reload") {
+            Seen::Yes(())
+        } else {
+            Seen::No(log)
+        })
+    })
+    .await?;
+    stop(process).await
+}

@@ -41,6 +41,8 @@ pub(crate) struct LocalConfig {
     pub gaps: Vec<Gap>,
     /// Present if rendering changed the file.
     pub substitutions: Option<Substitutions>,
+    /// The error of a template that failed, so that the file is used as it is.
+    template_error: Option<String>,
     warnings: Vec<String>,
     /// Whether line numbers in `document` are those of the file.
     is_verbatim: bool,
@@ -80,6 +82,7 @@ impl LocalConfig {
             publishable: publishable.map(String::into_bytes),
             gaps: output.gaps,
             substitutions,
+            template_error: output.warnings.first().filter(|_| output.is_raw).cloned(),
             warnings: output.warnings,
         })
     }

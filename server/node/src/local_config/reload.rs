@@ -113,6 +113,10 @@ impl LocalFile {
             index.map(|index| unmatched.swap_remove(index)).is_none()
         });
         let mut reasons: Vec<String> = gaps.map(ToString::to_string).collect();
+        let was_rendered = current
+            .as_ref()
+            .is_some_and(|it| it.substitutions.is_some());
+        reasons.extend(next.template_error.clone().filter(|_| was_rendered));
         let known = current
             .as_ref()
             .map(|it| unprotected(&runtime.overrides().apply(&it.document)))
