@@ -96,8 +96,16 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
         offers.insert(0, "publish a corrected version".into());
         // A finding about a backend or about requests without a route has no declaration, but can be accepted.
-        let is_finding =
-            |kind: &str| ["errors", "client-errors", "redirects", "slow"].contains(&kind);
+        let is_finding = |kind: &str| {
+            [
+                "errors",
+                "client-errors",
+                "redirects",
+                "slow",
+                "check-failed",
+            ]
+            .contains(&kind)
+        };
         let reason = rollout.reason.as_ref().filter(|_| can(Action::Retry));
         if let Some(reason) = reason.filter(|it| it.expect.is_some() || is_finding(&it.kind)) {
             let retry = command("retry --accept", rollout);

@@ -13,7 +13,7 @@ pub struct EndpointImpact {
     pub is_changed: bool,
     pub is_added: bool,
     pub is_removed: bool,
-    /// An added endpoint takes some of its requests.
+    /// An added endpoint takes some of its requests, or it gets those of a removed one.
     pub is_shadowed: bool,
     /// Something that can reject a request with 401 or 403 differs.
     pub access_changed: bool,

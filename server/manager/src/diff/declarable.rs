@@ -8,7 +8,7 @@ use krakend_domain::{EndpointPattern, Expectation};
 use serde_json::Value;
 
 use super::impact::{NormalizedDocument, backends};
-use super::routes::{EndpointKey, Predecessor, predecessors};
+use super::routes::{EndpointKey, Predecessor, predecessors, successors};
 use super::values::equal;
 
 /// A namespace, the finding when it begins to reject requests, and the one when it stops.
@@ -88,6 +88,16 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
                 add_all(wider, changes.collect());
             }
         }
+    }
+    for (removed, wider) in successors(&old.endpoints, &new.endpoints) {
+        let changes = differences(&old.endpoints[removed], &new.endpoints[wider]).into_iter();
+        let changes = changes.map(|(kind, what)| {
+            (
+                kind,
+                format!("{what} for {}, whose requests it now gets", removed.0),
+            )
+        });
+        add_all(wider, changes.collect());
     }
     found
 }
@@ -203,5 +213,20 @@ mod tests {
             let found: Vec<_> = found.iter().map(|it| &*it.description).collect();
             assert_eq!(found, [description]);
         }
+    }
+
+    #[test]
+    fn a_removed_route_that_falls_to_an_open_one_loses_its_protection() {
+        let open = json!({"endpoint": "/u/{id}"});
+        let protected = json!({"endpoint": "/u/export", "extra_config": {"auth/validator": {}}});
+        let found = declarable(
+            &json!({"endpoints": [open, protected]}),
+            &json!({"endpoints": [open]}),
+        );
+        let found: Vec<_> = found.iter().map(|it| &*it.expect).collect();
+        assert_eq!(
+            found,
+            ["removed:GET /u/export", "rejections-gone:GET /u/{id}"]
+        );
     }
 }

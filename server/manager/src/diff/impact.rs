@@ -9,7 +9,7 @@ use krakend_domain::{Change, EndpointImpact, Impact};
 use krakend_gateway::{NO_ROUTE, as_krakend_reads};
 use serde_json::{Map, Value};
 
-use super::routes::{Predecessor, predecessors};
+use super::routes::{Predecessor, predecessors, successors};
 use super::values::equal;
 
 /// Keys that change no response.
@@ -130,6 +130,15 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
             wider.access_changed |= change.access_changed;
             wider.limit_changed |= change.limit_changed;
         }
+    }
+    for (removed, key) in successors(&old.endpoints, &new.endpoints) {
+        let change = between(&old.endpoints[removed], &new.endpoints[key]);
+        impacts.entry(removed.clone()).or_default().also_counts_for = Some(key.0.clone());
+        let wider = impacts.entry(key.clone()).or_default();
+        (wider.is_changed, wider.is_shadowed, wider.is_added) = (true, true, false);
+        wider.access_changed |= change.access_changed;
+        wider.limit_changed |= change.limit_changed;
+        wider.former_backends.extend(change.former_backends);
     }
     let unrouted = EndpointImpact {
         is_changed: impacts.values().any(|it| it.is_removed) || !equal(&old.root, &new.root),
@@ -286,5 +295,20 @@ mod tests {
             assert_eq!(of(counted).also_counts_for.as_deref(), Some(judged));
             assert!(of(judged).access_changed && !of(judged).is_added && !of(counted).is_removed);
         }
+    }
+
+    #[test]
+    fn the_requests_of_a_removed_route_count_for_the_wider_one_that_gets_them() {
+        let wider = json!({"endpoint": "/a/{id}"});
+        let fixed = json!({"endpoint": "/a/all", "extra_config": {"auth/validator": {}}, "backend": [{"url_pattern": "/all"}]});
+        let (old, new) = (
+            json!({"endpoints": [wider, fixed]}),
+            json!({"endpoints": [wider]}),
+        );
+        let found = impact(&old, &new, Change::Version).0;
+        let of = |path: &str| &found[&(path.into(), "GET".into())];
+        assert_eq!(of("/a/all").also_counts_for.as_deref(), Some("/a/{id}"));
+        assert!(of("/a/all").is_removed && of("/a/{id}").access_changed);
+        assert_eq!(of("/a/{id}").former_backends, ["/all"]);
     }
 }

@@ -46,6 +46,18 @@ pub(super) fn predecessors<'k>(
     added.filter_map(predecessor).collect()
 }
 
+/// The wider route that gets the requests of each removed endpoint, as `/users/{id}` does those of `/users/export`.
+pub(super) fn successors<'k>(
+    old: &'k BTreeMap<EndpointKey, Value>,
+    new: &'k BTreeMap<EndpointKey, Value>,
+) -> impl Iterator<Item = (&'k EndpointKey, &'k EndpointKey)> {
+    let reversed = predecessors(new, old).into_iter();
+    reversed.filter_map(|(removed, found)| match found {
+        Predecessor::Shadowed(wider) => Some((removed, wider)),
+        Predecessor::Renamed(_) => None,
+    })
+}
+
 fn segments((path, _): &EndpointKey) -> Vec<&str> {
     let segments = path.split('/');
     let segments = segments.map(|it| if it.starts_with('{') { PARAMETER } else { it });

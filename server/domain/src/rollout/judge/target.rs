@@ -270,7 +270,7 @@ impl<'a> Target<'a> {
             let endpoints = endpoints.cloned().unwrap_or_default();
             let impacts = || endpoints.iter().map(|it| case.impact.of(it.0, it.1));
             let mut statistics = statistics.clone();
-            if !statistics.has_baseline() {
+            if !statistics.has_baseline() || impacts().any(|it| it.is_shadowed) {
                 let former = impacts().flat_map(|it| &it.former_backends);
                 let former: BTreeSet<_> = former.map(|it| backend_key(it)).collect();
                 let former = former.iter().filter_map(|it| by_key.get(it));
