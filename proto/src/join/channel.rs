@@ -1,10 +1,11 @@
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::node::node_service_client::NodeServiceClient;
 use hyper_util::rt::TokioIo;
+use rand::seq::SliceRandom;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -23,6 +24,7 @@ pub struct Connection {
     pub client: NodeServiceClient<Channel>,
     /// This machine's address towards that manager.
     pub local_ip: IpAddr,
+    pub peer: SocketAddr,
 }
 
 /// Why a manager was not reached.
@@ -52,7 +54,12 @@ pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Connection
 async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<Connection, ConnectError> {
     let at = || address.to_owned();
     let tcp_error = |source| ConnectError::Tcp { at: at(), source };
-    let stream = TcpStream::connect(address).await.map_err(tcp_error)?;
+    let resolved = tokio::net::lookup_host(address).await.map_err(tcp_error)?;
+    let addresses = shuffled(resolved.collect());
+    let stream = TcpStream::connect(&addresses[..])
+        .await
+        .map_err(tcp_error)?;
+    let peer = stream.peer_addr().map_err(tcp_error)?;
     stream.set_nodelay(true).map_err(tcp_error)?;
     let local_ip = stream.local_addr().map_err(tcp_error)?.ip();
     let name = ServerName::try_from(SERVER_NAME).map_err(|error| ConnectError::Tls {
@@ -79,7 +86,19 @@ async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<Connection, Conne
         .await
         .map_err(protocol)?;
     let client = NodeServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    Ok(Connection { client, local_ip })
+    Ok(Connection {
+        client,
+        local_ip,
+        peer,
+    })
+}
+
+/// In random order, so that retries do not all reach the same useless manager. The resolver's preferred family stays first.
+fn shuffled(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
+    addresses.shuffle(&mut rand::rng());
+    addresses.sort_by_key(|it| it.is_ipv4() != prefers_ipv4);
+    addresses
 }
 
 fn tls_error(address: &str, error: &io::Error) -> ConnectError {
@@ -90,5 +109,20 @@ fn tls_error(address: &str, error: &io::Error) -> ConnectError {
     match inner {
         Some(rustls::Error::InvalidCertificate(_)) => ConnectError::OtherGroup { at, reason },
         _ => ConnectError::Tls { at, reason },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_address_of_the_preferred_family_comes_first_at_times() {
+        let all = ["127.0.0.1:1", "[::1]:1", "127.0.0.2:1"];
+        let all: Vec<SocketAddr> = all.map(|it| it.parse().expect("an address")).into();
+        let firsts: BTreeSet<_> = (0..200).map(|_| shuffled(all.clone())[0]).collect();
+        assert_eq!(firsts, [all[0], all[2]].into());
     }
 }

@@ -17,6 +17,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct DiscoveryResult<'s> {
     /// The secret that the manager knows.
     pub secret: &'s JoinSecret,
+    /// The address at which it responded. Another manager of the same name may have no group.
+    pub address: String,
     pub ca_sha256: Digest,
     pub https_ca_pem: String,
 }
@@ -42,13 +44,34 @@ pub enum DiscoverError {
     UnknownSecret(String),
 }
 
+/// Tries each address of the name in `seed`, because managers that lost their data share it with those that did not.
+///
 /// # Errors
-/// The manager cannot be reached, or has none of the `secrets`.
+/// No manager can be reached, or one has none of the `secrets`.
 pub async fn discover<'s>(
+    seed: &str,
+    secrets: &'s [JoinSecret],
+) -> Result<DiscoveryResult<'s>, DiscoverError> {
+    let first_error = match discover_at(seed, secrets).await {
+        Err(error @ (DiscoverError::Unavailable { .. } | DiscoverError::Timeout(_))) => error,
+        result => return result,
+    };
+    let resolved = tokio::time::timeout(RESPONSE_TIMEOUT, tokio::net::lookup_host(seed)).await;
+    let addresses: Vec<_> = resolved.into_iter().flatten().flatten().collect();
+    for address in addresses.iter().filter(|_| addresses.len() > 1) {
+        if let Ok(found) = discover_at(&address.to_string(), secrets).await {
+            return Ok(found);
+        }
+    }
+    Err(first_error)
+}
+
+async fn discover_at<'s>(
     address: &str,
     secrets: &'s [JoinSecret],
 ) -> Result<DiscoveryResult<'s>, DiscoverError> {
-    let mut client = connect(address, unverified_tls()?).await?.client;
+    let connection = connect(address, unverified_tls()?).await?;
+    let mut client = connection.client;
     let nonce: [u8; NONCE_BYTES] = rand::random();
     let request = DiscoverRequest {
         nonce: nonce.to_vec().into(),
@@ -69,6 +92,7 @@ pub async fn discover<'s>(
     };
     Ok(DiscoveryResult {
         secret,
+        address: connection.peer.to_string(),
         ca_sha256: digest_from("ca_sha256", &response.ca_sha256)?,
         https_ca_pem: response.https_ca_pem,
     })

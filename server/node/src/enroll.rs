@@ -54,20 +54,20 @@ pub async fn enroll(
         wanted_node_id: wanted.map_or_else(Default::default, |id| id.0.as_bytes().to_vec().into()),
         ..EnrollRequest::default()
     };
-    let ca_sha256 = match credential {
+    let (ca_sha256, target) = match credential {
         Credential::Token(token) => {
             request.token_id = token.id.as_bytes().to_vec().into();
             request.token_secret = token.secret.to_vec().into();
             request.nonce = store.enrolment_nonce()?.to_vec().into();
-            token.ca_sha256
+            (token.ca_sha256, address.to_owned())
         }
         Credential::Secrets(secrets) => {
             let manager = discover(address, secrets).await?;
             request.join_secret_proof = manager.secret.prove(&request.csr_pem).into();
-            manager.ca_sha256
+            (manager.ca_sha256, manager.address)
         }
     };
-    let mut connection = connect(address, enrolment_tls(ca_sha256)?).await?;
+    let mut connection = connect(&target, enrolment_tls(ca_sha256)?).await?;
     let answer = tokio::time::timeout(ANSWER_WITHIN, connection.client.enroll(request))
         .await
         .map_err(|_| EnrollError::Silent(address.into()))?
