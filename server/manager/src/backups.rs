@@ -157,7 +157,7 @@ fn write_file(
     let foreign = remove_oldest(dir, keep, &lineage)?;
     if let Some(newest) = foreign.last().filter(|_| lineage.len() == 1) {
         tracing::warn!(
-            "{} holds backups of another group, which are never removed. If the managers have lost their data, restore the newest of them: {newest}",
+            "{} holds backups of another group, which are never removed. If the managers have lost their data, restore the newest. Here that is {newest}, but compare the times in the names on every manager, because each wrote only while it led",
             dir.display()
         );
     }

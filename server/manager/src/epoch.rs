@@ -16,7 +16,7 @@ fn advice(state: &ClusterState, newer: u64) -> String {
     if state.lineage().next().is_none() {
         // A group that was never restored may have formed on empty disks, and then its own backups lack everything.
         return format!(
-            "if the managers have lost their data, stop them and restore the earlier group's newest backup into an empty directory with `--epoch {epoch}`. Newer files are this group's: `snapshot inspect` shows the group, and the log names the right file in `backup_dir`. Do nothing here if another group with the newer epoch is the one to keep"
+            "if the managers have lost their data, stop them and restore the earlier group's newest backup into an empty directory with `--epoch {epoch}`. Newer files are this group's: `snapshot inspect` shows the group, and any manager's `backup_dir` may hold the newest. Do nothing here if another group with the newer epoch is the one to keep"
         );
     }
     format!(
