@@ -149,3 +149,22 @@ async fn nodes_of_a_group_that_lost_its_data_are_an_alarm() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_returns_to_served_content_declares_what_that_removes() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let pod = cluster.pod("pod", &[])?;
+    cluster.publish("one", "--if-changed", 0).await?;
+    pod.comes_to_serve("one").await?;
+    let file = cluster.group.dir.path().join("other.json");
+    let other = std::fs::read_to_string(file.with_file_name("one.json"))?;
+    std::fs::write(&file, other.replace("\"/name\"", "\"/other\""))?;
+    let line = format!("config publish {} --wait", file.display());
+    cluster.run(&line, 0).await?;
+    cluster
+        .publish_as_admin("one", "--if-changed --canary 1", 0)
+        .await?;
+    let rollout = cluster.run("rollout show --output json", 0).await?;
+    ensure!(rollout.contains("removed:GET /other"), "{rollout}");
+    Ok(())
+}

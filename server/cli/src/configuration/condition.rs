@@ -16,6 +16,10 @@ use crate::{
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PAGE_SIZE: usize = 1_000;
+/// How many of the newest versions are searched for the content that a job returns to.
+const MAX_REVERT_VERSIONS: usize = 20;
+/// The feature level from which findings can be declared.
+const DECLARATION_LEVEL: u32 = 12;
 
 /// When to publish.
 #[derive(Clone, Copy, clap::Args)]
@@ -81,17 +85,38 @@ impl Condition {
         else {
             return Ok(None);
         };
-        let request = Ask {
-            path: format!(
-                "/v1/fleets/{}/versions/{}/document",
-                encode(fleet),
-                last.number
-            ),
-            ..Ask::default()
-        };
-        let published: Value = serde_json::from_slice(&client.ask(request).await?)?;
-        let is_same = serde_json::from_slice::<Value>(document).is_ok_and(|it| it == published);
+        let is_same = has_content(client, fleet, &last, document).await?;
         Ok(is_same.then_some(last))
+    }
+
+    /// The declarations for a job that returns to content which the fleet has served. `helm rollback` cannot pass any.
+    pub async fn revert_expectations(
+        self,
+        client: &ApiClient,
+        fleet: &str,
+        document: &[u8],
+    ) -> anyhow::Result<Vec<String>> {
+        if !self.if_changed {
+            return Ok(Vec::new());
+        }
+        let level: api::FeatureLevel = client.get("/v1/feature-level").await?;
+        let path = format!(
+            "/v1/fleets/{}/versions?limit={MAX_REVERT_VERSIONS}",
+            encode(fleet)
+        );
+        let versions = client.get::<api::VersionList>(&path).await?.versions;
+        let is_candidate = |it: &&api::VersionSummary| {
+            level.level >= DECLARATION_LEVEL
+                && !it.pruned
+                && it.status == Some(api::VersionStatus::Served)
+        };
+        for version in versions.iter().filter(is_candidate) {
+            if has_content(client, fleet, version, document).await? {
+                let diff = super::lost::difference(client, document, fleet).await?;
+                return Ok(diff.declarable.into_iter().map(|it| it.expect).collect());
+            }
+        }
+        Ok(Vec::new())
     }
 
     /// `--if-changed` knows its last input only from the history, so even content that somebody else has just published needs a
@@ -118,6 +143,24 @@ impl Condition {
             }
         })
     }
+}
+
+async fn has_content(
+    client: &ApiClient,
+    fleet: &str,
+    version: &api::VersionSummary,
+    document: &[u8],
+) -> anyhow::Result<bool> {
+    let request = Ask {
+        path: format!(
+            "/v1/fleets/{}/versions/{}/document",
+            encode(fleet),
+            version.number
+        ),
+        ..Ask::default()
+    };
+    let published: Value = serde_json::from_slice(&client.ask(request).await?)?;
+    Ok(serde_json::from_slice::<Value>(document).is_ok_and(|it| it == published))
 }
 
 /// Whether `config rollback` left the version. A staged rollout that went back reports that outcome itself.

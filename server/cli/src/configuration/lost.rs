@@ -63,7 +63,7 @@ pub async fn tell(
     }
 }
 
-async fn difference(
+pub(super) async fn difference(
     client: &ApiClient,
     body: &[u8],
     fleet: &str,

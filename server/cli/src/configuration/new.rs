@@ -129,6 +129,8 @@ impl Publish {
             return report_existing(version).await;
         }
         source.check_files(check_files)?;
+        let reverted = condition.revert_expectations(client, fleet, &source.document);
+        self.start.expect.extend(reverted.await?);
         let mut parameters = self.start.prepare(client, fleet).await?;
         parameters.extend(
             self.reading
