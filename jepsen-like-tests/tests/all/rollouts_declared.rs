@@ -177,7 +177,13 @@ async fn a_node_serves_once_its_late_secret_arrives() -> Result<()> {
     document["endpoints"][0]["backend"][0]["url_pattern"] = json!("/users/1?key=${secret:KEY}");
     staged.publish(&document, "--wait", 0).await?;
     std::fs::remove_file(&secret)?;
-    staged.pool.restart_with(0, &[]).await?;
+    let own = staged.group.dir.path().join("own.json");
+    std::fs::write(&own, staged.document("own").to_string())?;
+    let own = own.display().to_string();
+    staged
+        .pool
+        .restart_with(0, &[("KRAKEND_NODE_CONFIG", &own)])
+        .await?;
     let path = format!("/v1/nodes/{}", staged.pool.id(0));
     until("the node names its missing secret", LIMIT, || async {
         let node = staged.get(&path).await?.to_string();
@@ -188,6 +194,10 @@ async fn a_node_serves_once_its_late_secret_arrives() -> Result<()> {
         })
     })
     .await?;
+    let response = Ask::get("/users/1")
+        .send(staged.pool.public(0), LIMIT)
+        .await?;
+    ensure!(response.status == 503, "the node's own file is served");
     jepsen_like_tests::managers::write_private(&secret, "second-secret")?;
     until("the node serves", LIMIT, || async {
         let status = Ask::get("/users/1")

@@ -109,7 +109,8 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         let desk = desk.clone();
         async move { desk.watch_files().await }
     });
-    if !applier.serve_last_good().await {
+    let is_serving = applier.serve_last_good().await;
+    if !is_serving && (!joined || !applier.has_stored_version()) {
         local
             .iter()
             .for_each(|file| file.log_warnings(runtime.as_ref()));
@@ -118,6 +119,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     let session = watch::Sender::new(());
     let again = session.subscribe();
     let reload = Reload {
+        has_managers: joined,
         local: local.clone(),
         notifier: notifier.clone(),
         runtime: runtime.clone(),
