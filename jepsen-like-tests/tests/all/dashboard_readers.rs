@@ -52,8 +52,14 @@ async fn what_cannot_be_read_is_told(page: &Page<'_>, dir: &Path) -> Result<()> 
     .await?;
     ensure!(page.browser.run(calm).await? == false, "all is well");
     page.picture(dir, "failed").await?;
-    page.browser.run("window.healed = true").await?;
-    page.click("again").await?;
+    // In one script, because the page's own retry would otherwise remove the button first.
+    page.holds(
+        "the retry button is clicked",
+        "const button = document.querySelector('[data-testid=\"again\"]');
+         if (button) { window.healed = true; button.click(); }
+         return !!button",
+    )
+    .await?;
     page.holds(
         "it is read once it can be",
         "return !document.querySelector('[data-testid=\"failed\"]') && !!document.querySelector('[data-testid=\"verdict\"]')",
