@@ -220,13 +220,7 @@ impl Flexible {
         variables: &mut dyn FnMut(&str) -> Variable,
         options: &RenderOptions,
     ) -> BTreeSet<String> {
-        let mut host = FileHost {
-            flexible: self,
-            files,
-            variables,
-            includes: BTreeMap::new(),
-            requested: BTreeSet::new(),
-        };
+        let mut host = FileHost::new(self, files, variables);
         let _ = self.program.render(&self.settings, &mut host, options);
         host.requested
     }
@@ -239,13 +233,7 @@ impl Flexible {
         variables: &mut dyn FnMut(&str) -> Variable,
         options: &RenderOptions,
     ) -> Result<Rendered, FlexibleError> {
-        let mut host = FileHost {
-            flexible: self,
-            files,
-            variables,
-            includes: BTreeMap::new(),
-            requested: BTreeSet::new(),
-        };
+        let mut host = FileHost::new(self, files, variables);
         let rendering = self.program.render(&self.settings, &mut host, options)?;
         let settings = rendering.missing_settings.into_iter().map(settings_gap);
         let includes = rendering.missing_includes.into_iter().map(|missing| Gap {
@@ -325,6 +313,22 @@ struct FileHost<'h> {
     variables: &'h mut dyn FnMut(&str) -> Variable,
     includes: BTreeMap<String, String>,
     requested: BTreeSet<String>,
+}
+
+impl<'h> FileHost<'h> {
+    fn new(
+        flexible: &'h Flexible,
+        files: &'h dyn FileSource,
+        variables: &'h mut dyn FnMut(&str) -> Variable,
+    ) -> Self {
+        Self {
+            flexible,
+            files,
+            variables,
+            includes: BTreeMap::new(),
+            requested: BTreeSet::new(),
+        }
+    }
 }
 
 impl Host for FileHost<'_> {

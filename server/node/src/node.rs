@@ -109,8 +109,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         let desk = desk.clone();
         async move { desk.watch_files().await }
     });
-    let is_serving = applier.serve_last_good().await;
-    if !is_serving && (!joined || !applier.has_stored_version()) {
+    if !applier.serve_last_good().await && applier.may_serve_local(joined) {
         local
             .iter()
             .for_each(|file| file.log_warnings(runtime.as_ref()));

@@ -4,11 +4,14 @@ use super::Applier;
 use crate::runtime::ApplyError;
 
 impl Applier {
-    /// Whether the store holds a version, which may still lack a secret or a file. The node's own file must not stand in for it,
-    /// because it lacks every protection that was published since.
-    pub fn has_stored_version(&self) -> bool {
+    /// Whether the node's own file may be served. In a fleet it must not stand in for a stored version that lacks a secret or a
+    /// file, because it has none of the protections that were published since.
+    pub fn may_serve_local(&self, has_managers: bool) -> bool {
         let last_good = self.standing().last_good;
-        last_good.is_some_and(|it| self.store.document(&it.digest, &it.body_sha256).is_some())
+        let is_stored = || {
+            last_good.is_some_and(|it| self.store.document(&it.digest, &it.body_sha256).is_some())
+        };
+        self.applied().is_none() && !(has_managers && is_stored())
     }
 
     /// Waits until a manager says that the fleet has no version, then serves `document` unless a version has come meanwhile.

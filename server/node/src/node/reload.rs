@@ -22,11 +22,6 @@ pub(super) struct Reload {
 }
 
 impl Reload {
-    fn may_serve_file(&self) -> bool {
-        let awaits_version = self.has_managers && self.applier.has_stored_version();
-        self.applier.applied().is_none() && !awaits_version
-    }
-
     /// Reads with each signal, until it is dropped.
     pub(super) async fn run(self, mut hangups: Signal) {
         while hangups.recv().await.is_some() {
@@ -35,7 +30,9 @@ impl Reload {
             self.session.send_replace(());
             match &self.local {
                 // What a fleet publishes is newer than what the machine came with.
-                Some(file) if self.may_serve_file() => file.reload(self.runtime.as_ref()).await,
+                Some(file) if self.applier.may_serve_local(self.has_managers) => {
+                    file.reload(self.runtime.as_ref()).await
+                }
                 _ => renew_certificates(self.runtime.as_ref()).await,
             }
             self.notifier.ready();
