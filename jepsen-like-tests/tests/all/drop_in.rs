@@ -197,7 +197,8 @@ fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
     ensure!(output.matches("Enterprise").count() == 2, "{output}");
     let unknown = json!({"proxy": {"colour": "red"}});
     project.write("unknown.json", project.document(&unknown))?;
-    project.krakend("check -l -c unknown.json", &[], 1)?;
+    let output = project.krakend("check -l -c unknown.json", &[], 1)?;
+    ensure!(output.contains("[option]"), "the released code: {output}");
     Ok(())
 }
 

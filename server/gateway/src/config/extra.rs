@@ -101,7 +101,10 @@ fn report(walk: &mut Walk, pointer: String, note: Note) {
         Weight::Ignored => walk.warn_at_value("bad-option", pointer, message),
         Weight::Doubt => walk.warn("doubtful-option", pointer, message),
         Weight::Warning => walk.aside("option", pointer, message),
-        Weight::UnknownOption => walk.aside("unknown-option", pointer, message),
+        Weight::UnknownOption => {
+            walk.findings.mark_unknown_option(pointer.clone());
+            walk.aside("option", pointer, message)
+        }
         Weight::MissingFile => walk.warn_at_value("missing-file", pointer, message),
     }
 }

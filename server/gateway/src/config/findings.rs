@@ -46,6 +46,8 @@ pub struct Findings {
     warnings: Gathered,
     /// Not capped: a publication is refused for any new one, however many the fleet has already.
     dropped_protections: Vec<Draft>,
+    /// The pointers of the options that KrakenD's schema lacks.
+    unknown_options: BTreeSet<String>,
 }
 
 impl Findings {
@@ -107,6 +109,10 @@ impl Findings {
         });
     }
 
+    pub fn mark_unknown_option(&mut self, pointer: String) {
+        self.unknown_options.insert(pointer);
+    }
+
     pub fn has_errors(&self) -> bool {
         !self.errors.places.is_empty()
     }
@@ -145,6 +151,7 @@ impl Findings {
                 column: found.position.column,
                 message: draft.message,
                 drops_protection: draft.protection.is_some(),
+                is_unknown_option: self.unknown_options.contains(&draft.place.pointer),
                 subject: draft.protection.unwrap_or_default(),
             }
         };

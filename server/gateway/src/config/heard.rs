@@ -75,6 +75,7 @@ impl Report {
                     column: found.position.column,
                     message: told,
                     drops_protection: false,
+                    is_unknown_option: false,
                     subject: String::new(),
                 });
             }
@@ -94,7 +95,7 @@ impl Report {
             message: format!(
                 "{why}, so only the built-in check ran; a gateway may still refuse this version and keep its current one"
             ),
-drops_protection: false,
+drops_protection: false, is_unknown_option: false,
 subject: String::new(),
         });
         self

@@ -38,6 +38,9 @@ pub struct Finding {
     pub message: String,
     /// Whether a protection that the author wrote has no effect. Such a finding is a warning under both strictnesses.
     pub drops_protection: bool,
+    /// Whether KrakenD's schema lacks the option. Such a finding shares the released code `option` with mere advice.
+    #[serde(skip)]
+    pub is_unknown_option: bool,
     /// Identifies a dropped protection across versions of a document, as [`crate::unprotected`] does. Empty for other findings.
     pub subject: String,
 }

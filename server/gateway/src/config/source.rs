@@ -35,6 +35,7 @@ pub fn read(document: &[u8]) -> Result<Source<'_>, Box<Finding>> {
             column,
             message,
             drops_protection: false,
+            is_unknown_option: false,
             subject: String::new(),
         })
     };

@@ -179,7 +179,9 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
     } else if arguments.lint || arguments.lint_no_network || arguments.lint_schema.is_some() {
         fail_on(
             "linting",
-            findings(&|kind| !NOT_LINTED.contains(&kind.first.code)),
+            findings(&|kind| {
+                kind.first.is_unknown_option || !NOT_LINTED.contains(&kind.first.code)
+            }),
         )?;
     }
     if arguments.debug > 0 {
