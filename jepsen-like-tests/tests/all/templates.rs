@@ -440,3 +440,26 @@ async fn a_single_valid_file_with_actions_is_published_as_a_template() -> Result
     repository.config(line, &[("FC_ENABLE", "1")], 0).await?;
     comes_to_serve(&staged, ["variable"; NODES]).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_does_not_keep_its_default_because_its_templates_were_not_named() -> Result<()> {
+    let staged = Staged::start(1).await?;
+    let repository = Repository::new(&staged, "gateway");
+    repository.write_main(r#"{{ block "guard" . }}{{ end }}"#, "open")?;
+    let other_main = r#"{{ define "guard" }}x{{ end }}{"version": 3}"#;
+    repository.write("other.tmpl", other_main)?;
+    repository.config("check", &[], 0).await?;
+
+    let guard = r#"{{ define "guard" }}"modifier/lua-endpoint": {"pre": "custom_error('no', 401)"}{{ end }}"#;
+    repository.write("config/prod/guard.tmpl", guard)?;
+    let output = repository.config("publish", &[], 1).await?;
+    ensure!(
+        output.contains("krakend.tmpl:2") && output.contains("set FC_TEMPLATES=config/prod"),
+        "{output}"
+    );
+    let templates = [("FC_TEMPLATES", "config/prod")];
+    repository
+        .config("publish --yes --wait", &templates, 0)
+        .await?;
+    comes_to_serve(&staged, ["401"; NODES]).await
+}

@@ -64,6 +64,8 @@ pub enum GapKind {
     Include { name: String, path: String },
     /// There is no settings file of this name, so conditions on it are false.
     Settings { name: String },
+    /// The file at this path would replace a `block`, but no templates were read, so the block's default is used.
+    Template { path: String },
     /// `<no value>` was printed.
     Value,
 }
@@ -87,6 +89,10 @@ impl fmt::Display for GapKind {
             Self::Settings { name } => write!(
                 f,
                 ".{name} is empty, because no settings file {name}.json was read; FC_SETTINGS names the directory of settings"
+            ),
+            Self::Template { path } => write!(
+                f,
+                "the block keeps its default, because {path} was not read; FC_TEMPLATES names the directory of templates"
             ),
             Self::Value => f.write_str(
                 "the value does not exist and is printed as <no value>; correct its name, or check FC_SETTINGS",
@@ -211,6 +217,28 @@ impl Flexible {
         let named = self.program.named_settings().into_iter();
         let missing = named.filter(|it| !self.settings.contains_key(&it.name));
         missing.map(settings_gap).collect()
+    }
+
+    /// If no templates were read: the blocks that one of the listed files would replace.
+    pub fn unread_templates(
+        &self,
+        files: &dyn FileSource,
+        list_paths: impl FnOnce() -> Vec<String>,
+    ) -> Vec<Gap> {
+        if self.layout.templates.is_some() || !self.program.has_named_templates() {
+            return Vec::new();
+        }
+        let unread = list_paths().into_iter().map(|path| join("", &path));
+        let unread = unread.filter(|it| it.ends_with(".tmpl") && !self.sources.contains_key(it));
+        let gap = |path: String| {
+            let text = files.read_text(&path).ok()?;
+            let file = SourceFile { path, text };
+            Some(Gap {
+                position: self.program.definition_replaced_by(&file)?,
+                kind: GapKind::Template { path: file.path },
+            })
+        };
+        unread.filter_map(gap).collect()
     }
 
     /// The paths that a rendering tries to include, also if it then fails.

@@ -333,6 +333,7 @@ fn a_template_that_looks_for_settings_and_finds_none_at_all_has_a_gap() {
     let sources = StoredSources([].into());
     for main in [
         r#"{{ if hasKey . "a" }}{{ end }}"#,
+        r#"{{ if pick . "a" "b" }}{{ end }}"#,
         "{{ range . }}{{ end }}",
         r#"{{ if index . "" }}{{ end }}"#,
         r#"{{ if (merge (dict "x" 1) .).a }}{{ end }}"#,

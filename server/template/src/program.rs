@@ -7,7 +7,8 @@ use crate::executor::Executor;
 use crate::named_inputs::NamedInputs;
 use crate::parse::{self, Definitions};
 use crate::{
-    ComparedValues, Host, RenderOptions, Rendering, SettingsReference, TemplateError, VariableUses,
+    ComparedValues, Host, Position, RenderOptions, Rendering, SettingsReference, TemplateError,
+    VariableUses,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +74,31 @@ impl Program {
     /// The settings that the main file names. Those that only other templates name show when it is rendered.
     pub fn named_settings(&self) -> Vec<SettingsReference> {
         NamedInputs::of(&self.definitions[&self.main_name]).fields
+    }
+
+    /// Whether there is any template besides the main file's own text.
+    pub fn has_named_templates(&self) -> bool {
+        self.definitions.len() > 1
+    }
+
+    /// The position of the first `block` or `define` that `file` would replace if it were among the templates.
+    ///
+    /// A file with text outside its definitions is another main file, unless the text itself is the replacement.
+    pub fn definition_replaced_by(&self, file: &SourceFile) -> Option<Position> {
+        let mut replacements = parse::parse_file(file).ok()?;
+        replacements.retain(|_, it| !it.body.is_empty_tree());
+        let own_name = file.template_name();
+        if replacements.contains_key(own_name) {
+            replacements.retain(|name, _| name == own_name);
+        }
+        replacements.remove(&self.main_name);
+        let replaced = replacements
+            .keys()
+            .find_map(|name| self.definitions.get(name))?;
+        Some(Position {
+            file: replaced.file.clone(),
+            line: replaced.body.pos.line,
+        })
     }
 
     /// Renders the main file. Each entry of `settings` is available as `.NAME`.

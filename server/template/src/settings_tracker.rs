@@ -98,6 +98,7 @@ impl SettingsTracker {
         let (map, keys) = match (function, arguments) {
             ("index" | "get", [map, keys @ ..]) => (map, keys),
             ("hasKey", [map, keys @ ..]) if self.has_no_files => (map, keys),
+            ("pick", [map, key, ..]) if self.has_no_files => (map, std::slice::from_ref(key)),
             ("dig", [keys @ .., _default, map]) => (map, keys),
             ("pluck", [_key, map]) => (map, &arguments[..1]),
             ("keys" | "values" | "marshal" | "toJson" | "toRawJson" | "toPrettyJson", [map]) => {

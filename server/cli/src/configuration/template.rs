@@ -77,7 +77,7 @@ impl TemplateRequest<'_> {
             sources.extend(stored_name(&path).map(|name| (name, text)));
         }
         let mut notes = Vec::new();
-        let preview = match self.preview(&previewer).await {
+        let mut preview = match self.preview(&previewer).await {
             Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
                 let (preview, by) = with_krakend::render(self, &flexible, &previewer, &sources)
                     .await
@@ -87,6 +87,9 @@ impl TemplateRequest<'_> {
             }
             preview => preview?,
         };
+        let list_paths = || listed(self.dir, ".").unwrap_or_default();
+        let unread = flexible.unread_templates(&files, list_paths);
+        preview.gaps.extend(unread);
         notes.extend(gaps::judge(&preview, &previewer, self)?);
         for (path, text) in &preview.includes {
             sources.insert(stored(path)?, text.clone());

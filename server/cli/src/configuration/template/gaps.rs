@@ -59,6 +59,9 @@ fn hints<'k>(kinds: impl Iterator<Item = &'k GapKind>, dir: &Path) -> BTreeSet<S
         let (variable, file) = match kind {
             GapKind::Include { name, .. } => ("FC_PARTIALS", join("/", name)),
             GapKind::Settings { name } => ("FC_SETTINGS", format!("/{name}.json")),
+            GapKind::Template { path } => {
+                return Some(format!("set FC_TEMPLATES={}", join(path, "..")));
+            }
             GapKind::Value => return None,
         };
         let dirs = all.iter().filter_map(|path| path.strip_suffix(&file));
