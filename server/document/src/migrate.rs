@@ -222,6 +222,10 @@ fn migrate_fragment(
                 .warnings
                 .push(note_at(&renamed, offset, message));
         }
+    } else if is_main && let Some(&offset) = version_digits(&renamed).first() {
+        let message = "this \"version\" stays 3; if it is the syntax version, make it 4 by hand";
+        let note = note_at(&renamed, offset, message.to_owned());
+        translation.warnings.push(note);
     }
     let is_computed = |offset: &usize| {
         let value =
@@ -259,7 +263,13 @@ fn root_version(text: &str) -> Option<usize> {
         [brace] => !text[..brace].trim_end().ends_with([':', '=']),
         _ => false,
     };
-    version_digits(text).into_iter().find(is_root)
+    // A `define` may hold another object with a `version`.
+    let has_section_beside = |offset: &usize| {
+        let mut sections = SECTIONS.iter().flat_map(|it| key_offsets(text, it));
+        sections.any(|it| enclosing_braces(text, it) == enclosing_braces(text, *offset))
+    };
+    let candidates = version_digits(text).into_iter().filter(is_root);
+    candidates.min_by_key(|offset| !has_section_beside(offset))
 }
 
 /// Where `name` stands as a whole word; some long names are prefixes of others.
@@ -333,144 +343,4 @@ fn with_version_4(text: &str, digit: usize) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LONG: &str = "github.com/devopsfaith/krakend-lua/proxy/backend";
-
-    #[test]
-    fn layout_comments_and_unrelated_versions_are_kept_in_every_format() {
-        for (format, text) in [
-            (
-                Format::Json,
-                "\u{feff}{\"@x\": {\"version\": 3},\r\n\t\"version\" : V, \"extra_config\": {\"NAME\": {}}}",
-            ),
-            (
-                Format::Yaml,
-                "# ours\nversion: 'V'\nextra_config:\n  NAME: {}\n",
-            ),
-            (
-                Format::Toml,
-                "version = V # ours\n[extra_config.\"NAME\"]\n",
-            ),
-            (
-                Format::Json,
-                "{\"version\": V, \"port\": {{ .port }}, \"extra_config\": {\"NAME\": {}}}",
-            ),
-        ] {
-            let before = text.replace('V', "3").replace("NAME", LONG);
-            let after = text
-                .replace('V', "4")
-                .replace("NAME", "modifier/lua-backend");
-            let migration = migrate(&before, format, false).expect(text);
-            assert_eq!(migration.text, after);
-            assert_eq!(migration.translation.changes.len(), 2, "{text}");
-            let again = migrate(&after, format, false).expect(text);
-            assert_eq!((again.text, again.translation.changes), (after, vec![]));
-        }
-    }
-
-    #[test]
-    fn a_collision_is_resolved_in_json_and_left_to_the_author_in_yaml() {
-        let text = format!(
-            r#"{{"version": 3, "extra_config": {{"modifier/lua-backend": {{"pre": "a"}}, "{LONG}": {{"pre": "b"}}}}}}"#
-        );
-        let migrated = migrate(&text, Format::Json, false).expect("JSON").text;
-        assert!(migrated.contains("\"a\"") && !migrated.contains("\"b\""));
-        let long_first = format!(
-            r#"{{"version": 3, "extra_config": {{"{LONG}": {{}}, "modifier/lua-backend": {{}}}}}}"#
-        );
-        let migrated = migrate(&long_first, Format::Json, false)
-            .expect("JSON")
-            .text;
-        assert_eq!(migrated.matches("lua-backend").count(), 1);
-        let manual = migrate(&text, Format::Yaml, false);
-        assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
-    }
-
-    #[test]
-    fn settings_and_partials_get_every_name_and_keep_their_data() {
-        let escaped = LONG.replace('/', "\\/");
-        for (before, after) in [
-            (
-                format!(r#"{{"version": 3, "auth": {{"{LONG}": {{}}}}}}"#),
-                r#"{"version": 3, "auth": {"modifier/lua-backend": {}}}"#,
-            ),
-            (
-                format!(
-                    r#"{{"version": 3, "endpoints": {{"a": [{{"extra_config": {{"{LONG}": {{}}}}}}]}}}}"#
-                ),
-                r#"{"version": 3, "endpoints": {"a": [{"extra_config": {"modifier/lua-backend": {}}}]}}"#,
-            ),
-            (
-                r#"{"version": "1.0", "endpoints": []}"#.to_owned(),
-                r#"{"version": "1.0", "endpoints": []}"#,
-            ),
-            (
-                r#"{"version": "v1", "endpoints": []}"#.to_owned(),
-                r#"{"version": "v1", "endpoints": []}"#,
-            ),
-            (
-                r#"{"version": 3, "endpoints": [{"path": "/a"}]}"#.to_owned(),
-                r#"{"version": 3, "endpoints": [{"path": "/a"}]}"#,
-            ),
-            (
-                r#"{"name": "orders", "version": 3}"#.to_owned(),
-                r#"{"name": "orders", "version": 3}"#,
-            ),
-            (
-                format!(r#""{escaped}": {{"version": 3}}, "data": {{"a": {{"version": 3}}}}"#),
-                r#""modifier/lua-backend": {"version": 3}, "data": {"a": {"version": 3}}"#,
-            ),
-        ] {
-            let migration = migrate(&before, Format::Json, false).expect("migrated");
-            assert_eq!(migration.text, after);
-        }
-        let both = format!(r#"{{"modifier/lua-backend": {{{{ .a }}}}, "{LONG}": {{}}}}"#);
-        let manual = migrate(&both, Format::Json, false);
-        assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
-    }
-
-    #[test]
-    fn plugins_old_versions_and_broken_files_are_refused() {
-        for text in [
-            r#"{"version": 3, "extra_config": {"plugin/http-server": {}}}"#,
-            r#""plugin/http-server": {"name": [{{ .name }}]}"#,
-            "extra_config:\n  plugin/http-server: {name: [{{ .name }}]}",
-        ] {
-            assert!(migrate(text, Format::Json, false).is_err(), "{text}");
-            assert!(migrate(text, Format::Json, true).is_ok(), "{text}");
-        }
-        for text in [r#"{"version": 2, "endpoints": []}"#, r#"{"version": 3,}"#] {
-            assert!(migrate(text, Format::Json, true).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn partials_that_are_no_documents_and_main_files_of_every_shape_are_migrated() {
-        for text in [
-            r#"{"extra_config": {"NAME": {}}}, {"extra_config": {"NAME": {}}}"#,
-            r#", {"extra_config": {"NAME": {}}},"#,
-            "- extra_config:\n    NAME: {}\n",
-            "version: V\nx-a: &a\n  NAME: {}\nextra_config: *a\n",
-            "version = V\n[extra_config.\"NAME\"]\n",
-            r#"{"version": V, {{ template "routes.tmpl" . }} }"#,
-        ] {
-            let before = text.replace('V', "3").replace("NAME", LONG);
-            let after = text
-                .replace('V', "4")
-                .replace("NAME", "modifier/lua-backend");
-            assert_eq!(
-                migrate(&before, Format::Json, false).expect(text).text,
-                after
-            );
-        }
-        let computed = r#"{"version": {{ env "V" }}, "endpoints": []}"#;
-        let migration = migrate(computed, Format::Json, false).expect("a template");
-        assert!(
-            migration.translation.warnings[0]
-                .message
-                .contains("by hand")
-        );
-    }
-}
+mod tests;

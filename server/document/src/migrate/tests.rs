@@ -1,0 +1,152 @@
+use super::*;
+
+const LONG: &str = "github.com/devopsfaith/krakend-lua/proxy/backend";
+
+#[test]
+fn layout_comments_and_unrelated_versions_are_kept_in_every_format() {
+    for (format, text) in [
+        (
+            Format::Json,
+            "\u{feff}{\"@x\": {\"version\": 3},\r\n\t\"version\" : V, \"extra_config\": {\"NAME\": {}}}",
+        ),
+        (
+            Format::Yaml,
+            "# ours\nversion: 'V'\nextra_config:\n  NAME: {}\n",
+        ),
+        (
+            Format::Toml,
+            "version = V # ours\n[extra_config.\"NAME\"]\n",
+        ),
+        (
+            Format::Json,
+            "{\"version\": V, \"port\": {{ .port }}, \"extra_config\": {\"NAME\": {}}}",
+        ),
+    ] {
+        let before = text.replace('V', "3").replace("NAME", LONG);
+        let after = text
+            .replace('V', "4")
+            .replace("NAME", "modifier/lua-backend");
+        let migration = migrate(&before, format, false).expect(text);
+        assert_eq!(migration.text, after);
+        assert_eq!(migration.translation.changes.len(), 2, "{text}");
+        let again = migrate(&after, format, false).expect(text);
+        assert_eq!((again.text, again.translation.changes), (after, vec![]));
+    }
+}
+
+#[test]
+fn a_collision_is_resolved_in_json_and_left_to_the_author_in_yaml() {
+    let text = format!(
+        r#"{{"version": 3, "extra_config": {{"modifier/lua-backend": {{"pre": "a"}}, "{LONG}": {{"pre": "b"}}}}}}"#
+    );
+    let migrated = migrate(&text, Format::Json, false).expect("JSON").text;
+    assert!(migrated.contains("\"a\"") && !migrated.contains("\"b\""));
+    let long_first = format!(
+        r#"{{"version": 3, "extra_config": {{"{LONG}": {{}}, "modifier/lua-backend": {{}}}}}}"#
+    );
+    let migrated = migrate(&long_first, Format::Json, false)
+        .expect("JSON")
+        .text;
+    assert_eq!(migrated.matches("lua-backend").count(), 1);
+    let manual = migrate(&text, Format::Yaml, false);
+    assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
+}
+
+#[test]
+fn settings_and_partials_get_every_name_and_keep_their_data() {
+    let escaped = LONG.replace('/', "\\/");
+    for (before, after) in [
+        (
+            format!(r#"{{"version": 3, "auth": {{"{LONG}": {{}}}}}}"#),
+            r#"{"version": 3, "auth": {"modifier/lua-backend": {}}}"#,
+        ),
+        (
+            format!(
+                r#"{{"version": 3, "endpoints": {{"a": [{{"extra_config": {{"{LONG}": {{}}}}}}]}}}}"#
+            ),
+            r#"{"version": 3, "endpoints": {"a": [{"extra_config": {"modifier/lua-backend": {}}}]}}"#,
+        ),
+        (
+            r#"{"version": "1.0", "endpoints": []}"#.to_owned(),
+            r#"{"version": "1.0", "endpoints": []}"#,
+        ),
+        (
+            r#"{"version": "v1", "endpoints": []}"#.to_owned(),
+            r#"{"version": "v1", "endpoints": []}"#,
+        ),
+        (
+            r#"{"version": 3, "endpoints": [{"path": "/a"}]}"#.to_owned(),
+            r#"{"version": 3, "endpoints": [{"path": "/a"}]}"#,
+        ),
+        (
+            r#"{"name": "orders", "version": 3}"#.to_owned(),
+            r#"{"name": "orders", "version": 3}"#,
+        ),
+        (
+            format!(r#""{escaped}": {{"version": 3}}, "data": {{"a": {{"version": 3}}}}"#),
+            r#""modifier/lua-backend": {"version": 3}, "data": {"a": {"version": 3}}"#,
+        ),
+    ] {
+        let migration = migrate(&before, Format::Json, false).expect("migrated");
+        assert_eq!(migration.text, after);
+    }
+    let both = format!(r#"{{"modifier/lua-backend": {{{{ .a }}}}, "{LONG}": {{}}}}"#);
+    let manual = migrate(&both, Format::Json, false);
+    assert!(matches!(manual, Err(MigrateError::NeedsManualEdit(_))));
+}
+
+#[test]
+fn plugins_old_versions_and_broken_files_are_refused() {
+    for text in [
+        r#"{"version": 3, "extra_config": {"plugin/http-server": {}}}"#,
+        r#""plugin/http-server": {"name": [{{ .name }}]}"#,
+        "extra_config:\n  plugin/http-server: {name: [{{ .name }}]}",
+    ] {
+        assert!(migrate(text, Format::Json, false).is_err(), "{text}");
+        assert!(migrate(text, Format::Json, true).is_ok(), "{text}");
+    }
+    for text in [r#"{"version": 2, "endpoints": []}"#, r#"{"version": 3,}"#] {
+        assert!(migrate(text, Format::Json, true).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn partials_that_are_no_documents_and_main_files_of_every_shape_are_migrated() {
+    for text in [
+        r#"{"extra_config": {"NAME": {}}}, {"extra_config": {"NAME": {}}}"#,
+        r#", {"extra_config": {"NAME": {}}},"#,
+        "- extra_config:\n    NAME: {}\n",
+        "version: V\nx-a: &a\n  NAME: {}\nextra_config: *a\n",
+        "version = V\n[extra_config.\"NAME\"]\n",
+        r#"{"version": V, {{ template "routes.tmpl" . }} }"#,
+    ] {
+        let before = text.replace('V', "3").replace("NAME", LONG);
+        let after = text
+            .replace('V', "4")
+            .replace("NAME", "modifier/lua-backend");
+        assert_eq!(
+            migrate(&before, Format::Json, false).expect(text).text,
+            after
+        );
+    }
+    let computed = r#"{"version": {{ env "V" }}, "endpoints": []}"#;
+    let migration = migrate(computed, Format::Json, false).expect("a template");
+    assert!(
+        migration.translation.warnings[0]
+            .message
+            .contains("by hand")
+    );
+}
+
+#[test]
+fn only_the_root_s_version_changes_and_an_uncertain_one_is_named() {
+    let text = r#"{{ define "info" }}{"version": 3}{{ end }}{"version": V, "endpoints": []}"#;
+    let migration = migrate(&text.replace('V', "3"), Format::Json, false).expect("a template");
+    assert_eq!(migration.text, text.replace('V', "4"));
+
+    let unbalanced =
+        r#"{ {{ if .a }}"extra_config": { {{ else }}"extra_config": { {{ end }} }, "version": 3}"#;
+    let migration = migrate(unbalanced, Format::Json, false).expect("a template");
+    let warning = &migration.translation.warnings[0].message;
+    assert!(warning.contains("make it 4 by hand"), "{warning}");
+}
