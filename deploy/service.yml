@@ -52,8 +52,8 @@ seed: 192.168.1.100:7000
 # The krakend program. Default: the one on the PATH.
 #krakend_bin: /usr/bin/krakend
 
-# The gateway's public address, whatever the configuration says. Default: its `listen_ip` and `port`, or 0.0.0.0:8080
-# ([::]:8080 on a machine that has IPv6 alone); a new version that names others is served there without a restart.
+# The gateway's public address, whatever the configuration says. Default: its `listen_ip` and `port`, or port 8080 on every
+# IPv4 and IPv6 address; a new version that names others is served there without a restart.
 #listen: 0.0.0.0:8080
 
 # A configuration to serve until the fleet has a version; alone, the one to serve. JSON, YAML, TOML, or with FC_ENABLE a template.

@@ -29,7 +29,9 @@ pub use engine::{
 };
 pub use krakend_document::Syntax;
 pub use layers::{LOG_TARGET, RevokeError};
-pub use server::{BindError, Drained, Handler, Incoming, Port, Server, TlsSettings, listen};
+pub use server::{
+    BindError, Drained, Handler, Incoming, Port, Server, TlsSettings, dual_stack, listen,
+};
 pub use statistics::{
     BackendStatistics, EndpointStatistics, MAX_SERIES, NO_ROUTE, OTHER, Statistics,
     StatisticsSnapshot, new_sketch,

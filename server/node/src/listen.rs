@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use krakend_gateway::as_krakend_reads;
+use krakend_gateway::{as_krakend_reads, dual_stack};
 use krakend_gossip::every_address;
 use serde_json::Value;
 
 const DEFAULT_PORT: u16 = 8080;
 
-/// What the document says (`listen_ip`, `port`), or all addresses on 8080.
+/// What the document says (`listen_ip`, `port`), or all addresses of both families on 8080.
 pub fn address_of(document: Option<&[u8]>) -> SocketAddr {
     let document = document.and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok());
     let document = document.unwrap_or_default();
@@ -20,7 +20,7 @@ pub fn address_of(document: Option<&[u8]>) -> SocketAddr {
         .as_str()
         .and_then(|ip| ip.parse().ok());
     let port = port.filter(|port| *port > 0).unwrap_or(DEFAULT_PORT);
-    SocketAddr::new(ip.unwrap_or_else(every_address), port)
+    dual_stack(SocketAddr::new(ip.unwrap_or_else(every_address), port))
 }
 
 #[cfg(test)]
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn the_document_names_the_address_and_8080_stands_in() {
-        let every = |port| SocketAddr::new(every_address(), port);
+        let every = |port| dual_stack(SocketAddr::new(every_address(), port));
         let table: [(Option<&[u8]>, SocketAddr); 6] = [
             (None, every(8080)),
             (Some(b"no json"), every(8080)),
@@ -43,6 +43,22 @@ mod tests {
         ];
         for (document, expected) in table {
             assert_eq!(address_of(document), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn without_a_specific_ip_clients_of_both_families_connect() {
+        use std::net::{TcpListener, TcpStream};
+
+        for document in ["{}", r#"{"listen_ip": ""}"#, r#"{"listen_ip": "0.0.0.0"}"#] {
+            let ip = address_of(Some(document.as_bytes())).ip();
+            let listener = krakend_gateway::listen((ip, 0).into()).expect("a free port");
+            let port = listener.local_addr().expect("bound").port();
+            // A machine may lack IPv6, or only its loopback address.
+            let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
+            assert_eq!(ip.is_ipv6(), TcpListener::bind("[::]:0").is_ok());
+            assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
+            assert_eq!(TcpStream::connect(("::1", port)).is_ok(), has_ipv6);
         }
     }
 }

@@ -9,7 +9,7 @@ use http::{Method, Request, Response, StatusCode};
 
 use super::telemetry_logging::Log;
 use crate::engine::{Body, render};
-use crate::server::{Handler, Incoming, Port, Server, listen};
+use crate::server::{Handler, Incoming, Port, Server, dual_stack, listen};
 use crate::statistics::Statistics;
 
 /// Readers at a time, on each port.
@@ -74,15 +74,12 @@ fn open(address: &str, shown: Shown) -> io::Result<Server> {
     // Nobody could serve the port.
     tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
     let addresses: Vec<SocketAddr> = match address.strip_prefix(':').map(str::parse::<u16>) {
-        Some(Ok(port)) => vec![
-            SocketAddr::new(std::net::Ipv6Addr::UNSPECIFIED.into(), port),
-            SocketAddr::new(std::net::Ipv4Addr::UNSPECIFIED.into(), port),
-        ],
+        Some(Ok(port)) => vec![(std::net::Ipv4Addr::UNSPECIFIED, port).into()],
         _ => address.to_socket_addrs()?.collect(),
     };
     let mut error = io::Error::other("no such address");
     for address in addresses {
-        match listen(address) {
+        match listen(dual_stack(address)) {
             Ok(listener) => return Server::start(listener, shown, Port::default(), MAX_READERS),
             Err(refused) => error = io::Error::other(refused),
         }

@@ -1,9 +1,10 @@
 //! Taking an address.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::LazyLock;
 
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket};
 
 const BACKLOG: u32 = 1024;
@@ -47,6 +48,21 @@ impl BindError {
     }
 }
 
+/// The address that Go listens on for this one: `0.0.0.0` stands for IPv6 too, where the machine has it.
+pub fn dual_stack(address: SocketAddr) -> SocketAddr {
+    static IS_SUPPORTED: LazyLock<bool> = LazyLock::new(|| {
+        let mapped_loopback = SocketAddr::from((Ipv4Addr::LOCALHOST.to_ipv6_mapped(), 0));
+        let socket = Socket::new(Domain::IPV6, Type::STREAM, None);
+        socket.is_ok_and(|it| {
+            it.set_only_v6(false).is_ok() && it.bind(&mapped_loopback.into()).is_ok()
+        })
+    });
+    if address.ip() == Ipv4Addr::UNSPECIFIED && *IS_SUPPORTED {
+        return SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
+    }
+    address
+}
+
 /// Listens on an address. Connections wait until a [`Server`](super::Server) takes the listener.
 pub fn listen(address: SocketAddr) -> Result<TcpListener, BindError> {
     listen_as(address, false).map_err(|source| BindError::new(address, source))
@@ -74,6 +90,9 @@ fn listen_as(address: SocketAddr, is_shared: bool) -> io::Result<TcpListener> {
         true => TcpSocket::new_v4(),
         false => TcpSocket::new_v6(),
     }?;
+    if address.is_ipv6() {
+        SockRef::from(&socket).set_only_v6(false)?;
+    }
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(is_shared)?;
     socket.bind(address)?;

@@ -9,7 +9,7 @@ mod session;
 mod settings;
 mod tls;
 
-pub use bind::{BindError, listen};
+pub use bind::{BindError, dual_stack, listen};
 pub use incoming::Incoming;
 pub use settings::Port;
 pub use tls::TlsSettings;

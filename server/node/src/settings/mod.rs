@@ -96,8 +96,8 @@ pub struct Partial {
     /// The krakend program [default: the one on the PATH]
     #[arg(long, value_name = "FILE")]
     pub krakend_bin: Option<PathBuf>,
-    /// The gateway's public address, overriding the configuration [default: its `listen_ip` and `port`, or 0.0.0.0:8080; [::]:8080 on a
-    /// machine that has IPv6 alone]
+    /// The gateway's public address, overriding the configuration [default: its `listen_ip` and `port`, or port 8080 on every IPv4 and
+    /// IPv6 address]
     #[arg(long, value_name = "IP:PORT", value_parser = bind_address)]
     #[serde(deserialize_with = "socket_address")]
     pub listen: Option<SocketAddr>,
