@@ -1,7 +1,9 @@
 //! What is wrong with managers, as they say it themselves, and with nodes.
 
+use std::collections::BTreeMap;
+
 use krakend_api as api;
-use krakend_domain::{ClusterState, NodeState, plural};
+use krakend_domain::{ClusterState, NodeId, NodeState, plural};
 use krakend_raft::AlarmKind;
 use uuid::Uuid;
 
@@ -156,6 +158,39 @@ pub fn of_drift(state: &ClusterState) -> Option<api::Alarm> {
     })
 }
 
+/// Active nodes that refuse their version and have no other to serve, one alarm for each fleet.
+pub fn of_nodes_not_serving(
+    state: &ClusterState,
+    is_not_ready: impl Fn(NodeId) -> bool,
+) -> Vec<api::Alarm> {
+    let mut fleets = BTreeMap::<_, Vec<_>>::new();
+    for node in state.nodes().filter(|it| it.state == NodeState::Active) {
+        if node.refusal.is_some()
+            && let Some(refusal) = node.refusal_of(state.order(node).version)
+            && state.draining(node.id).is_none()
+            && is_not_ready(node.id)
+        {
+            let nodes = fleets.entry(&node.fleet).or_default();
+            nodes.push((node.name.as_str(), refusal));
+        }
+    }
+    let alarms = fleets.into_iter().filter_map(|(fleet, nodes)| {
+        let (name, refusal) = nodes.iter().min_by_key(|(_, refusal)| refusal.at_ms)?;
+        Some(api::Alarm {
+            kind: "node-not-serving".into(),
+            message: format!(
+                "fleet {fleet}: nothing is served by {}; {name} refuses v{}: {}",
+                plural(nodes.len(), "node"),
+                refusal.number,
+                refusal.text
+            ),
+            since: clock::rfc3339(refusal.at_ms),
+            fleet: Some(fleet.to_string()),
+        })
+    });
+    alarms.collect()
+}
+
 /// Why this manager must not be asked at the moment, if so.
 pub fn not_ready(api: &Api) -> Option<String> {
     let mut alarms = api.group.alarms().into_iter();
@@ -171,7 +206,7 @@ pub fn not_ready(api: &Api) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, Digest, FileDrift, GatewayKind};
+    use krakend_domain::{Command, Digest, FileDrift, GatewayKind, Publication};
 
     use super::*;
     use crate::{
@@ -239,5 +274,40 @@ mod tests {
             hold_seat: true,
         });
         assert_eq!(of_drift(&group.state), None);
+    }
+
+    #[test]
+    fn a_node_that_refuses_its_version_is_an_alarm_only_while_it_serves_no_other() {
+        let mut group = Group::begun(GatewayKind::Embedded);
+        let digest = Digest([1; 32]);
+        group.apply(Command::Publish(Publication {
+            fleet: "default".parse().expect("a name"),
+            parent: None,
+            digest,
+            body: "{}".into(),
+            size_bytes: 2,
+            author: "admin".into(),
+            message: String::new(),
+        }));
+        assert_eq!(of_nodes_not_serving(&group.state, |_| true), []);
+        let meta = group.state.meta();
+        group.apply(Command::AcknowledgeVersion {
+            node_id: NODE,
+            epoch: meta.epoch,
+            generation: meta.generation,
+            number: 1,
+            digest,
+            rendered: digest,
+            refusal: Some("a secret is missing".into()),
+        });
+        assert_eq!(of_nodes_not_serving(&group.state, |_| false), []);
+        let alarms = of_nodes_not_serving(&group.state, |_| true);
+        let messages: Vec<_> = alarms.iter().map(|it| &it.message).collect();
+        assert_eq!(
+            messages,
+            [
+                "fleet default: nothing is served by 1 node; node, one refuses v1: a secret is missing"
+            ]
+        );
     }
 }
