@@ -43,7 +43,7 @@ spec:
             {{- /* One each: KRAKEND_NODE_VARIABLES holds a single pair, because a value may contain commas. */}}
             {{- range $variable, $value := $values.settings.variables }}
             - name: {{ $variable | quote }}
-              value: {{ include "krakend.scalar" $value | quote }}
+              value: {{ include "krakend.scalar" $value | replace "$" "$$" | quote }}
             {{- end }}
             {{- with $values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:

@@ -128,6 +128,9 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: {{ $claim }}
+        annotations:
+          # Claim templates are immutable, so Kubernetes refuses an upgrade that could scale the quorum away.
+          krakend-cluster/managers: {{ $values.replicas | quote }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with $storage.storageClass }}
