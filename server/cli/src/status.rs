@@ -183,7 +183,8 @@ pub fn rollout(fleet: &api::Fleet, nodes: &[api::Node]) -> Rollout {
         .filter(|it| it.fleet == fleet.name && lives(it))
     {
         rollout.nodes += 1;
-        if node.applied_version >= version && version.is_some() {
+        // A higher number than the fleet's newest is of another group, whose data was lost.
+        if version.is_some() && (version..=fleet.version).contains(&node.applied_version) {
             rollout.applied += 1;
         } else if node.refusal.is_some() && node.desired_version == version {
             rollout.refused += 1;

@@ -136,9 +136,15 @@ pub async fn show(
 async fn with_seat_waiters(api: &Api, mut rollout: api::Rollout) -> api::Rollout {
     for waiter in super::known::seat_waiters(api).await {
         let serves = waiter.serves.filter(|it| it.0.as_str() == rollout.fleet);
+        let has_same_content = serves.as_ref().is_some_and(|(fleet, number)| {
+            let digest = api
+                .group
+                .look(|it| Some(it.version(fleet, *number)?.digest));
+            digest.is_some_and(|it| it.to_string() == rollout.digest)
+        });
         match serves.map(|(_, version)| version.cmp(&rollout.version)) {
-            Some(Ordering::Less) => rollout.waiting_for_seat.push(waiter.name),
-            Some(Ordering::Equal) => rollout.sent_without_seat.push(waiter.name),
+            Some(Ordering::Less) if !has_same_content => rollout.waiting_for_seat.push(waiter.name),
+            Some(Ordering::Less | Ordering::Equal) => rollout.sent_without_seat.push(waiter.name),
             _ => {}
         }
     }
