@@ -56,6 +56,10 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
         again.contains("failed as v2") && again.contains("rollout retry 1"),
         "{again}"
     );
+    let file = staged.group.dir.path().join("krakend.json");
+    let check = format!("config check {}", file.display());
+    let warned = staged.run(&check, 0).await?;
+    ensure!(warned.contains("failed as v2"), "{warned}");
     // What programs see that know nothing of stages.
     let progress = staged.get("/v1/fleets/default/rollout?version=2").await?;
     ensure!(

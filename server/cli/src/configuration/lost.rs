@@ -1,5 +1,6 @@
 //! What a publication takes away, said before it is done.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 
 use http::Method;
@@ -56,6 +57,9 @@ pub async fn tell(
     );
     let counted = client.get::<api::Statistics>(&path).await.ok();
     let lost = lost(&diff, counted.as_ref());
+    if lost.is_empty() {
+        return Ok(false);
+    }
     tell!("{}", text(fleet, &lost, counted.is_some()));
     match !asks || agrees()? {
         true => Ok(asks),
@@ -85,7 +89,12 @@ pub(super) async fn difference(
 /// The most used first.
 fn lost(diff: &api::ConfigurationDiff, counted: Option<&api::Statistics>) -> Vec<Lost> {
     let rows = counted.map_or(&[][..], |it| &it.endpoints);
-    let gone = diff.changes.iter().filter_map(|change| {
+    let added = diff.changes.iter();
+    let added = added.filter(|it| it.kind == api::ChangeKind::Added);
+    let added: BTreeSet<_> = added.map(route).collect();
+    // Renaming a parameter removes nothing that a client can call.
+    let changes = diff.changes.iter().filter(|it| !added.contains(&route(it)));
+    let gone = changes.filter_map(|change| {
         let (path, method) = (change.endpoint.as_ref()?, change.method.as_ref()?);
         let row = rows
             .iter()
@@ -98,6 +107,13 @@ fn lost(diff: &api::ConfigurationDiff, counted: Option<&api::Statistics>) -> Vec
     let mut gone: Vec<_> = gone.collect();
     gone.sort_by(|a, b| (b.requests, &a.name).cmp(&(a.requests, &b.name)));
     gone
+}
+
+/// The method and the path's segments, without the names of parameters.
+fn route(change: &api::ConfigurationChange) -> (Option<&str>, Vec<&str>) {
+    let segments = change.endpoint.iter().flat_map(|it| it.split('/'));
+    let unnamed = segments.map(|it| if it.starts_with('{') { "{}" } else { it });
+    (change.method.as_deref(), unnamed.collect())
 }
 
 fn text(fleet: &str, lost: &[Lost], is_counted: bool) -> String {
@@ -156,6 +172,8 @@ mod tests {
             changes: vec![
                 change(api::ChangeKind::Removed, "/old"),
                 change(api::ChangeKind::Changed, "/kept"),
+                change(api::ChangeKind::Removed, "/users/{id}"),
+                change(api::ChangeKind::Added, "/users/{user}"),
                 change(api::ChangeKind::Removed, "/orders"),
             ],
             unified: String::new(),

@@ -146,11 +146,13 @@ pub fn outlook(staged: &api::StagedRollout, wait: Wait) -> String {
     }
     // After a verified batch the last one is watched instead.
     let windows = (sizes.len() - usize::from(sizes.len() > 1)) as u64;
+    let warm_up_s = staged.judge.warm_up_s.filter(|_| staged.rules.verify_s > 0);
+    let window_s = staged.rules.verify_s.max(warm_up_s.unwrap_or(0));
     let text = format!(
         "{} begins: {}; it takes {}",
         words::name(&staged.summary),
         words::batches(&sizes, &staged.rules),
-        policy::takes(windows * staged.rules.verify_s, &staged.rules)
+        policy::takes(windows * window_s, &staged.rules)
     );
     match wait.is_wanted() {
         true => text,
@@ -193,5 +195,13 @@ mod tests {
              follow it with `rollout watch 7 --fleet edge`"
         );
         assert!(!outlook(&staged, typed("--wait").expect("wait")).contains("watch"));
+    }
+
+    #[test]
+    fn a_warm_up_that_outlasts_the_window_lengthens_the_estimate() {
+        let mut staged = made::staged(api::RolloutPhase::Pending);
+        staged.judge.warm_up_s = Some(600);
+        let text = outlook(&staged, typed("--wait").expect("wait"));
+        assert!(text.ends_with("it takes about 20m"), "{text}");
     }
 }

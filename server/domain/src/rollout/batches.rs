@@ -99,14 +99,20 @@ pub(crate) fn policy(
 pub(super) fn in_line(state: &ClusterState, nodes: Vec<&NodeRecord>) -> Vec<Member> {
     let member = |node: &NodeRecord| {
         let recent = state.recent(node.id).into_iter().flatten();
-        let had_traffic = recent.rev().take(6).any(|it| it.requests > 0);
+        let idle_samples = recent.rev().take(6).position(|it| it.requests > 0);
         let is_drained = state.draining(node.id).is_some();
-        (is_drained, Member::new(node, had_traffic && !is_drained))
+        let member = Member::new(node, idle_samples.is_some() && !is_drained);
+        // A node that has just left its balancer still had traffic in the last minute.
+        let idle_samples = idle_samples.filter(|_| state.has_judge_options());
+        (is_drained, idle_samples, member)
     };
     let mut line: Vec<_> = nodes.into_iter().map(member).collect();
-    line.sort_by_cached_key(|(drained, it)| (*drained, !it.had_traffic, it.name.clone(), it.id));
+    line.sort_by_cached_key(|(is_drained, idle_samples, it)| {
+        let traffic = (!it.had_traffic, *idle_samples);
+        (*is_drained, traffic, it.name.clone(), it.id)
+    });
     let mut turns = BTreeMap::new();
-    let with_turn = line.into_iter().map(|(is_drained, member)| {
+    let with_turn = line.into_iter().map(|(is_drained, _, member)| {
         let turn: &mut u32 = turns.entry(state.label(member.id, ZONE)).or_default();
         *turn += 1;
         ((is_drained, *turn), member)

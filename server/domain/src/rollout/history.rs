@@ -32,6 +32,8 @@ pub(super) struct NodeHistory {
     pub covered_ms: u64,
     pub restarts: u64,
     pub memory_bytes: u64,
+    /// Whether its last sample before the switch had no request.
+    pub was_idle: bool,
 }
 
 /// The past of one rollout's switched nodes. It grows batch by batch, because the state keeps the details for only an hour.
@@ -116,9 +118,12 @@ impl History {
         let earlier = earlier.map(|id| merge_all(&reader.windows(&minutes, Some(*id))));
         self.switched = merge_all(&earlier.collect::<Vec<_>>());
         let is_complete = self.nodes.len() <= MAX_REREAD_NODES;
-        for (id, _) in added {
+        for (id, ordered_ms) in added {
             let windows = reader.windows(&minutes, Some(id));
-            let totals = NodeHistory::of(&windows);
+            let totals = NodeHistory {
+                was_idle: reader.was_idle(id, ordered_ms),
+                ..NodeHistory::of(&windows)
+            };
             self.nodes.insert(id, totals);
             if totals.requests > 0 {
                 merge_each(&mut own, &windows);
@@ -153,12 +158,19 @@ impl NodeHistory {
                 covered_ms: sum.covered_ms + header.covered_ms,
                 restarts: sum.restarts + header.restarts,
                 memory_bytes: sum.memory_bytes.max(header.memory_bytes),
+                ..sum
             }
         })
     }
 }
 
 impl Reader<'_> {
+    fn was_idle(&self, id: NodeId, at_ms: Millis) -> bool {
+        let samples = self.state.recent(id).into_iter().flatten();
+        let last = samples.rev().find(|it| it.end_ms <= at_ms);
+        last.is_some_and(|it| it.requests == 0)
+    }
+
     /// Newest first.
     fn minutes(&self, until_ms: Millis) -> Vec<Minute> {
         let periods = self.periods(until_ms).ranges;

@@ -385,6 +385,8 @@ impl<'a> Look<'a> {
             }
             _ if looks_again => Step::Observe(None, kept()),
             _ if !is_over => return self.report(comparison, REPORT_MS),
+            // Reported as quiet, the window could be approved before its checks have run.
+            _ if comparison.quiet && checks != CheckStatus::Passed => return None,
             Verdict::Undecided => return self.report(comparison, REPORT_MS),
             Verdict::Idle(reason) => Step::Fail(reason.clone(), Some(kept())),
             Verdict::Quiet if rules.when_quiet == WhenQuiet::Wait => {

@@ -41,7 +41,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn has_judge_options(&self) -> bool {
+    pub(crate) fn has_judge_options(&self) -> bool {
         self.meta.feature_level >= JUDGE_LEVEL
     }
 }

@@ -13,6 +13,15 @@ use crate::{
 /// Of each fleet. Up to half of them are kept beyond their turn, because their content is refused.
 const MAX_KEPT: usize = 50;
 
+fn failed_content(failed: &Rollout) -> Rejected {
+    let reason = failed.reason.as_ref().map(Reason::to_string);
+    Rejected::FailedContent {
+        version: failed.version,
+        reason: reason.unwrap_or_default(),
+        retry: failed.command("retry"),
+    }
+}
+
 impl ClusterState {
     /// A fleet's rollouts, newest first.
     pub fn rollouts(&self, fleet: &FleetName) -> impl Iterator<Item = &Arc<Rollout>> {
@@ -46,6 +55,25 @@ impl ClusterState {
         }
     }
 
+    fn barring_rollout(&self, fleet: &FleetName, digest: Digest) -> Option<&Rollout> {
+        let mut rollouts = self.rollouts(fleet);
+        rollouts
+            .find(|it| it.barred && it.digest == digest)
+            .map(|it| &**it)
+    }
+
+    /// The rejection that this content gets if it is published with the options that it failed with.
+    pub fn rejection_of_failed_content(
+        &self,
+        fleet: &FleetName,
+        digest: Digest,
+    ) -> Option<Rejected> {
+        let serving = self.version(fleet, self.serving_version(fleet));
+        let is_served = serving.is_some_and(|it| it.digest == digest);
+        let failed = self.barring_rollout(fleet, digest).filter(|_| !is_served);
+        failed.map(failed_content)
+    }
+
     /// Whether a publication goes to all nodes at once, or why it goes nowhere.
     fn goes_at_once(
         &self,
@@ -75,17 +103,9 @@ impl ClusterState {
             (is_new && matches!(it.reason, Some(Reason::ClientErrors { .. })))
                 || self.overrides_bar(it, how, options)
         };
-        let failed = (self.rollouts(fleet)).find(|it| it.barred && it.digest == asked.digest);
+        let failed = self.barring_rollout(fleet, asked.digest);
         if let Some(failed) = failed.filter(|it| !is_excused(it)) {
-            return Err(Rejected::FailedContent {
-                version: failed.version,
-                reason: failed
-                    .reason
-                    .as_ref()
-                    .map(Reason::to_string)
-                    .unwrap_or_default(),
-                retry: failed.command("retry"),
-            });
+            return Err(failed_content(failed));
         }
         self.expect_unfrozen(fleet, how)?;
         self.expect_canary(fleet, Change::Version, how)?;

@@ -208,7 +208,8 @@ pub async fn check(
     let fleet = fleet_name(&fleet)?;
     within_limit(&api, &body)?;
     super::staged::judge::expectations(query.expect.as_deref())?;
-    let (report, _) = admission.admit(&api, &fleet, &headers, &body).await?;
+    let (mut report, digest) = admission.admit(&api, &fleet, &headers, &body).await?;
+    findings::warn_of_failed_content(&api, &fleet, digest, &mut report);
     Ok(findings::answer(&report, &query))
 }
 

@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::FleetName;
+use krakend_domain::{Digest, FleetName};
 use krakend_gateway::{Finding, Report, Severity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -44,6 +44,27 @@ pub async fn with_word(
     // Its words are looked for in the document.
     let body = Bytes::copy_from_slice(body);
     blocking(move || report.with_word(&body, &heard)).await
+}
+
+/// Only a warning, because the publication may come with options that lift the bar.
+pub fn warn_of_failed_content(api: &Api, fleet: &FleetName, digest: Digest, report: &mut Report) {
+    let rejection = api
+        .group
+        .look(|state| state.rejection_of_failed_content(fleet, digest));
+    let Some(rejection) = rejection else { return };
+    let warning = Report::of_one(Finding {
+        severity: Severity::Warning,
+        code: "failed-content",
+        pointer: String::new(),
+        line: 1,
+        column: 1,
+        message: format!("publishing it with the same options will be refused: {rejection}"),
+        drops_protection: false,
+        is_unknown_option: false,
+        subject: String::new(),
+    });
+    report.findings.splice(0..0, warning.findings);
+    report.summary.splice(0..0, warning.summary);
 }
 
 /// Everything found, place by place and by kind.

@@ -73,6 +73,7 @@ pub(super) fn idle(case: &Case<'_>) -> Option<(Reason, Certainty)> {
         let was_busy = before.requests * it.idle_ms >= IDLE_REQUESTS * before.covered_ms;
         let is_idle = it.idle_ms > 0
             && was_busy
+            && !(before.was_idle && it.requests == 0)
             && (it.expects_traffic || are_all_idle)
             && case.state.draining(it.node.id).is_none();
         let others = is_idle.then(|| requests_of_old_nodes(case, it))?;

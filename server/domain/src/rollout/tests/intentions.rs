@@ -275,3 +275,42 @@ fn a_node_that_is_down_holds_no_rollout_for_a_second_deadline() {
     world.settle();
     assert_eq!(world.serving(), [2, 2]);
 }
+
+#[test]
+fn a_quiet_window_cannot_be_approved_before_its_checks_have_passed() {
+    let mut world = World::with_check();
+    world.run(300, |_| Traffic::of(&[]));
+    assert!(world.steer(Action::Approve).is_err());
+    let passed = CheckResult::after(None, CheckOutcome::Passed, String::new(), world.now);
+    world.checks.insert("smoke".into(), passed);
+    world.run(10, |_| Traffic::of(&[]));
+    world
+        .steer(Action::Approve)
+        .expect("only traffic is missing");
+}
+
+/// The first node has left its balancer without being drained.
+fn without_first(at: usize, _: u64) -> Traffic {
+    if at == 0 {
+        Traffic::of(&[])
+    } else {
+        Traffic::good()
+    }
+}
+
+#[test]
+fn a_node_that_has_just_lost_its_traffic_is_no_canary_and_if_chosen_no_failure() {
+    for is_chosen in [false, true] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.run_well(120);
+        world.run_each(20, without_first);
+        let mut how = How::default();
+        let name = world.active()[0].name.clone();
+        how.policy.canary = is_chosen.then(|| Canary::Named(vec![name]));
+        world.publish(2, how).expect("published");
+        world.run_each(300, without_first);
+        let expected = if is_chosen { [2, 1, 1] } else { [2; 3] };
+        assert_eq!(world.serving(), expected, "{}", world.reason());
+        assert_eq!(world.rollout().waits_for_traffic(), is_chosen);
+    }
+}

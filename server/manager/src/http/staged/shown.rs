@@ -165,7 +165,13 @@ fn sentence(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeRecord]
         Phase::Verifying if is_extended && suspicion.is_some() => {
             format!("Verifying {subject} on {on} for longer, because a difference may be chance")
         }
-        Phase::Verifying => format!("Verifying {subject} on {on}"),
+        Phase::Verifying => match state.fleet_judge(&rollout.fleet).checks.len() {
+            0 => format!("Verifying {subject} on {on}"),
+            checks => format!(
+                "Verifying {subject} on {on}, with {}",
+                plural(checks, "external check")
+            ),
+        },
         Phase::AwaitingApproval if comparison.is_some_and(|it| it.quiet) => {
             format!("Waiting for approval of {subject}, which is on {on} and not judged")
         }
@@ -293,6 +299,7 @@ pub fn whole(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
     // A new leader begins the window anew.
     let since_ms = rollout.comparison().map_or(0, |it| it.since_ms);
     let until_ms = since_ms.max(rollout.since_ms) + rollout.rules.verify_ms;
+    let until_ms = until_ms.max(rollout.warm_from_ms(state));
     api::StagedRollout {
         summary: summary(state, rollout),
         rules: shown_rules(&rollout.rules),
