@@ -44,6 +44,8 @@ fn written(out: &mut impl Write, bytes: &[u8]) -> io::Result<bool> {
 
 /// Writes a line to standard error. There is nobody to be told when that fails.
 pub fn tell(words: impl Display) {
+    // Log lines that led up to it come first.
+    crate::flush();
     let _ = io::stderr()
         .lock()
         .write_all(format!("{words}\n").as_bytes());

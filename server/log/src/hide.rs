@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 use std::sync::{PoisonError, RwLock};
 
+use crate::queue::LogQueue;
+
 /// Shorter ones would be found in every line.
 const SHORTEST: usize = 4;
 /// Those of earlier versions are kept, too: an old gateway may still speak.
@@ -106,16 +108,20 @@ fn replace_encoded(text: &str, secret: &str, instead: &str) -> String {
 }
 
 /// Standard error without them. Each line comes in one write.
-pub struct Stderr;
+pub struct Stderr(pub Option<&'static LogQueue>);
 
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(hidden(&String::from_utf8_lossy(line)).as_bytes())?;
+        let text = String::from_utf8_lossy(line);
+        match self.0 {
+            Some(queue) => queue.push(hidden(&text).as_bytes()),
+            None => io::stderr().write_all(hidden(&text).as_bytes())?,
+        }
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }
 

@@ -6,9 +6,11 @@ mod hide;
 mod level;
 mod line;
 mod place;
+mod queue;
 mod ring;
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use tracing_subscriber::{
     EnvFilter, Layer, Registry, layer::SubscriberExt, reload, util::SubscriberInitExt,
@@ -16,6 +18,7 @@ use tracing_subscriber::{
 
 use level::Levels;
 use line::SeedForm;
+use queue::LogQueue;
 use ring::{Keep, Ring};
 
 pub use hide::{hidden, hide};
@@ -43,6 +46,8 @@ pub struct Program {
     pub name: &'static str,
     /// What a plain level means: a list of `target=level`.
     pub directives: fn(&str) -> String,
+    /// Whether lines are dropped rather than waited for when standard error stalls. Such a program calls [`flush`] before it exits.
+    pub is_queued: bool,
 }
 
 struct Log {
@@ -52,6 +57,10 @@ struct Log {
 
 /// One process, one log.
 static LOG: OnceLock<Log> = OnceLock::new();
+static QUEUE: LogQueue = LogQueue::new();
+
+/// A stalled reader must not keep the program from exiting.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends logs to standard error. `level` is a level or a list of `target=level`; one that cannot be read counts as `info`.
 pub fn init(program: Program, format: LogFormat, level: &str) {
@@ -66,9 +75,10 @@ pub fn init(program: Program, format: LogFormat, level: &str) {
     if LOG.set(log).is_err() {
         return;
     }
+    let queue = (program.is_queued && spawn_writer()).then_some(&QUEUE);
     // It would complain of a failure where it failed, and panic there.
     let written = tracing_subscriber::fmt::layer()
-        .with_writer(|| hide::Stderr)
+        .with_writer(move || hide::Stderr(queue))
         .log_internal_errors(false);
     let written = match format {
         LogFormat::Text => written.event_format(SeedForm(program.prefix)).boxed(),
@@ -80,6 +90,27 @@ pub fn init(program: Program, format: LogFormat, level: &str) {
         .with(written)
         .with(keep)
         .init();
+}
+
+fn spawn_writer() -> bool {
+    let report = |count| {
+        tracing::warn!(
+            "{count} log lines were dropped, because standard error was not read fast enough"
+        );
+    };
+    let thread = std::thread::Builder::new().name("log".into());
+    let spawned = thread.spawn(move || QUEUE.write_to(std::io::stderr(), report));
+    spawned.is_ok()
+}
+
+/// Waits a short time for queued lines to be written.
+pub fn flush() {
+    QUEUE.flush(FLUSH_TIMEOUT);
+}
+
+/// The lines that did not fit into the queue since the program started.
+pub fn dropped_lines() -> u64 {
+    QUEUE.dropped()
 }
 
 /// The newest lines that were written, or the first ones after a place; none before [`init`].

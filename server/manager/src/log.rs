@@ -7,6 +7,7 @@ const MANAGER: Program = Program {
     prefix: "CM ",
     name: "krakend-cluster-manager",
     directives: own,
+    is_queued: false,
 };
 
 /// Libraries speak of their inner life at `info`; a plain level means this program's own. Why a membership was not changed is for

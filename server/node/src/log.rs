@@ -7,6 +7,7 @@ const NODE: Program = Program {
     prefix: "NODE",
     name: "krakend-node",
     directives: str::to_owned,
+    is_queued: true,
 };
 
 /// Sends logs to standard error. `level` is a level or a list of `target=level`.

@@ -145,6 +145,7 @@ pub fn main() -> ExitCode {
     };
     // Tasks that still wait for somebody must not hold the end up.
     tokio.shutdown_background();
+    krakend_log::flush();
     code
 }
 

@@ -1,0 +1,111 @@
+//! Writes log lines on a thread of their own, so that a reader that stalls never blocks a request.
+
+use std::io::{self, Write};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Lines that find this much waiting are dropped and counted.
+const MAX_QUEUED_BYTES: usize = 4 << 20;
+/// Lets lines gather, so that a busy gateway wakes the writer a few hundred times a second and not for each request.
+const WRITE_INTERVAL: Duration = Duration::from_millis(2);
+
+pub struct LogQueue {
+    state: Mutex<State>,
+    has_lines: Condvar,
+    is_drained: Condvar,
+}
+
+struct State {
+    lines: Vec<u8>,
+    is_writing: bool,
+    dropped: u64,
+}
+
+impl LogQueue {
+    pub const fn new() -> Self {
+        Self {
+            state: Mutex::new(State {
+                lines: Vec::new(),
+                is_writing: false,
+                dropped: 0,
+            }),
+            has_lines: Condvar::new(),
+            is_drained: Condvar::new(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn push(&self, line: &[u8]) {
+        let mut state = self.lock();
+        if state.lines.len() >= MAX_QUEUED_BYTES {
+            state.dropped += 1;
+            return;
+        }
+        state.lines.extend_from_slice(line);
+        if !std::mem::replace(&mut state.is_writing, true) {
+            self.has_lines.notify_one();
+        }
+    }
+
+    pub fn dropped(&self) -> u64 {
+        self.lock().dropped
+    }
+
+    /// Waits until everything is written, but no longer than `timeout`.
+    pub fn flush(&self, timeout: Duration) {
+        let waited = self
+            .is_drained
+            .wait_timeout_while(self.lock(), timeout, |it| it.is_writing);
+        drop(waited);
+    }
+
+    /// Writes for ever. `report` gets the number of lines that were dropped since its last call, once there is room again.
+    pub fn write_to(&self, mut output: impl Write, mut report: impl FnMut(u64)) -> ! {
+        let mut reported = 0;
+        loop {
+            let mut state = self.lock();
+            if state.lines.is_empty() {
+                state.is_writing = false;
+                self.is_drained.notify_all();
+                let waited = self.has_lines.wait_while(state, |it| !it.is_writing);
+                state = waited.unwrap_or_else(PoisonError::into_inner);
+            }
+            let (lines, dropped) = (std::mem::take(&mut state.lines), state.dropped);
+            drop(state);
+            if dropped > reported {
+                report(dropped - std::mem::replace(&mut reported, dropped));
+            }
+            // A failure has nowhere to be reported.
+            let _: io::Result<()> = output.write_all(&lines);
+            std::thread::sleep(WRITE_INTERVAL);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_stalled_reader_blocks_nobody_and_every_line_is_written_or_counted() {
+        static QUEUE: LogQueue = LogQueue::new();
+        const LINES: usize = 20_000;
+        let (mut reader, writer) = io::pipe().expect("a pipe");
+        let (reports, reported) = mpsc::channel();
+        std::thread::spawn(move || QUEUE.write_to(writer, |it| reports.send(it).expect("open")));
+        (0..LINES).for_each(|_| QUEUE.push(&[b'x'; 1_000]));
+        QUEUE.flush(Duration::from_millis(10));
+
+        let dropped = QUEUE.dropped();
+        assert!(dropped > 0);
+        let mut written = vec![0; (LINES - dropped as usize) * 1_000];
+        reader.read_exact(&mut written).expect("all other lines");
+        assert_eq!(reported.try_iter().sum::<u64>(), dropped);
+    }
+}
