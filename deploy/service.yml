@@ -81,6 +81,18 @@ seed: 192.168.1.100:7000
 # Seconds that open requests have to end when the node stops. systemd's TimeoutStopSec must be at least 30 s longer.
 #shutdown_grace_s: 30
 
+# Client connections that are served at once. Further clients get 503; health checks are still served.
+#max_connections: 10000
+
+# The largest request or response body that the embedded gateway buffers. Streamed bodies have no limit.
+#max_body_bytes: 67108864
+
+# Memory for the buffers of all requests; beyond it they get 503. Default: this, or a third of a container's memory if that is less.
+#max_buffer_bytes: 536870912
+
+# Seconds for which a client may read nothing of its response.
+#send_timeout_s: 60
+
 # The longest pause between two attempts to join, in seconds. Attempts are spread at random below it.
 #retry_max_s: 5
 

@@ -7,12 +7,16 @@
 /// Of a request or an answer. Go has no limit, other servers have one of 100.
 const MAX_HEADERS: usize = 1_024;
 
+mod body_buffer;
 mod config;
 mod cores;
 mod engine;
+mod header_values;
 mod http1;
 mod json;
 mod layers;
+mod memory_budget;
+mod offload;
 mod server;
 mod statistics;
 mod tls;
@@ -25,12 +29,14 @@ pub use config::{
 };
 pub use engine::{
     Answering, ApplyError, Body, BodyError, Engine, ExchangeError, GATEWAY_VERSION, Pool,
-    RouteTable, Sent, gateway_version,
+    RouteTable, Sent, gateway_version, remove_connection_options,
 };
 pub use krakend_document::Syntax;
 pub use layers::{LOG_TARGET, RevokeError};
+pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{
-    BindError, Drained, Handler, Incoming, Port, Server, TlsSettings, dual_stack, listen,
+    BindError, ConnectionLimits, Drained, Handler, Incoming, Port, Server, TlsSettings, dual_stack,
+    listen,
 };
 pub use statistics::{
     BackendStatistics, EndpointStatistics, MAX_SERIES, NO_ROUTE, OTHER, Statistics,

@@ -77,6 +77,16 @@ pub fn page(board: &StatusBoard) -> String {
         "1 while an operator wants no new traffic on this node.",
         u64::from(status["draining"] == true),
     );
+    page.counter(
+        "log_lines_dropped_total",
+        "Log lines that were dropped because standard error was not read fast enough.",
+        krakend_log::dropped_lines(),
+    );
+    page.gauge(
+        "buffered_bytes",
+        "Memory of requests that counts against max_buffer_bytes.",
+        krakend_gateway::buffered_bytes() as u64,
+    );
     let one_of = |label: &'static str, all: &'static [&'static str], is: &Value| {
         let is = is.as_str().unwrap_or_default().to_owned();
         all.iter()

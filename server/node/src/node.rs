@@ -212,6 +212,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     tokio::spawn(async move {
         signals.again().await;
         tracing::warn!("a second signal: stopping immediately");
+        krakend_log::flush();
         std::process::exit(1);
     });
     if runtime.is_ready()
@@ -358,6 +359,7 @@ async fn start_gateway(
     options.krakend_path.clone_from(&settings.krakend_bin);
     options.revocations = Some(store.path("revoked-tokens"));
     options.drain_timeout = settings.shutdown_grace;
+    options.connection_limits = settings.limits.install();
     // Without seeds, the node exits if its file does not come to serve.
     options.queues_until_configured = local.is_some() && settings.seeds.is_empty();
     if settings.listen.is_none() {

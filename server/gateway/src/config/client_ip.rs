@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use crate::header_values;
+use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 
@@ -76,16 +77,13 @@ impl ClientIpRules {
     /// made up.
     fn named(&self, headers: &HeaderMap, name: &HeaderName) -> Option<IpAddr> {
         let mut first = None;
-        let lines: Vec<&HeaderValue> = headers.get_all(name).iter().collect();
-        for line in lines.iter().rev() {
-            for entry in line.to_str().ok()?.rsplit(',') {
-                let address: IpAddr = entry.trim().parse().ok()?;
-                let address = address.to_canonical();
-                if !self.trusts(address) {
-                    return Some(address);
-                }
-                first = Some(address);
+        for entry in header_values::items(headers, name, b',').rev() {
+            let address: IpAddr = str::from_utf8(entry).ok()?.parse().ok()?;
+            let address = address.to_canonical();
+            if !self.trusts(address) {
+                return Some(address);
             }
+            first = Some(address);
         }
         first
     }

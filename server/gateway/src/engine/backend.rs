@@ -156,8 +156,7 @@ impl<'t> CallRecorder<'t> {
             Ok(answer) if !answer.is_complete => Some(Outcome::Error),
             Ok(_) => Some(Outcome::Answered),
             Err(CallError::Timeout) => Some(Outcome::Timeout),
-            // The client's fault, not the backend's.
-            Err(CallError::BodyTooLarge) => Some(Outcome::Abandoned),
+            Err(error) if error.limit_status().is_some() => Some(Outcome::Abandoned),
             Err(CallError::Refused(refusal)) if refusal.is_skip => None,
             Err(_) => Some(Outcome::Error),
         };

@@ -7,17 +7,14 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
 use super::client::{AnswerBody, CallError};
+use crate::body_buffer::{ReadBodyError, read_body};
+use crate::memory_budget;
 use crate::server::Incoming;
 use crate::statistics::EndpointSeries;
-
-/// Largest body of a client that is kept: for several backends, or for a layer that looks at it. One that goes to a single backend
-/// streams, whatever its size.
-pub const MAX_BUFFERED_BYTES: usize = 64 * 1024 * 1024;
 
 /// Why an answer ended before its end.
 #[derive(Debug, thiserror::Error)]
@@ -57,8 +54,9 @@ enum Kind {
 impl Body {
     /// A body that is there already; may be empty.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
+        let bytes = memory_budget::count(bytes.into());
         Body {
-            kind: Kind::Full(Some(bytes.into()).filter(|bytes| !bytes.is_empty())),
+            kind: Kind::Full(Some(bytes).filter(|bytes| !bytes.is_empty())),
             recorder: None,
             is_counted: false,
         }
@@ -74,6 +72,14 @@ impl Body {
             },
             recorder: None,
             is_counted: false,
+        }
+    }
+
+    /// The end of the endpoint's timeout, if the body still occupies a backend.
+    pub fn deadline(&self) -> Option<tokio::time::Instant> {
+        match &self.kind {
+            Kind::Full(_) => None,
+            Kind::Stream { deadline, .. } => Some(*deadline),
         }
     }
 
@@ -119,13 +125,23 @@ impl hyper::body::Body for Body {
                 deadline,
                 timer,
             } => {
-                let polled = Pin::new(inner).poll_frame(cx);
-                let timer = polled.is_pending().then(|| {
-                    timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(*deadline)))
-                });
-                match timer.map(|timer| timer.as_mut().poll(cx)) {
-                    Some(Poll::Ready(())) => Poll::Ready(Some(Err(BodyError::Timeout))),
-                    _ => polled,
+                let polled = Pin::new(&mut *inner).poll_frame(cx);
+                let is_late = match &polled {
+                    Poll::Pending => timer
+                        .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(*deadline)))
+                        .as_mut()
+                        .poll(cx)
+                        .is_ready(),
+                    // A backend that is faster than the client is never waited for.
+                    Poll::Ready(Some(Ok(_))) if !inner.is_end_stream() => {
+                        tokio::time::Instant::now() >= *deadline
+                    }
+                    Poll::Ready(_) => false,
+                };
+                if is_late {
+                    Poll::Ready(Some(Err(BodyError::Timeout)))
+                } else {
+                    polled
                 }
             }
         };
@@ -226,24 +242,18 @@ impl ClientBody {
         matches!(self, ClientBody::Empty)
     }
 
-    /// Reads it, so that it can be looked at and copied. At most [`MAX_BUFFERED_BYTES`] are kept.
+    /// Reads it, so that it can be looked at and copied.
     pub async fn read(&mut self, deadline: tokio::time::Instant) -> Result<Bytes, CallError> {
         let bytes = match std::mem::replace(self, ClientBody::Empty) {
             ClientBody::Empty => Bytes::new(),
             ClientBody::Full(bytes) => bytes.unwrap_or_default(),
             ClientBody::Stream(body) => {
-                if hyper::body::Body::size_hint(&body).lower() > MAX_BUFFERED_BYTES as u64 {
-                    return Err(CallError::BodyTooLarge);
-                }
-                let reading = Limited::new(body, MAX_BUFFERED_BYTES).collect();
-                match tokio::time::timeout_at(deadline, reading).await {
-                    Ok(Ok(collected)) => collected.to_bytes(),
-                    Ok(Err(error)) if error.is::<LengthLimitError>() => {
-                        return Err(CallError::BodyTooLarge);
-                    }
-                    Ok(Err(error)) => return Err(CallError::Body(error)),
-                    Err(_) => return Err(CallError::Timeout),
-                }
+                let read = tokio::time::timeout_at(deadline, read_body(body)).await;
+                read.map_err(|_| CallError::Timeout)?
+                    .map_err(|error| match error {
+                        ReadBodyError::Budget(error) => CallError::from_request_budget(error),
+                        ReadBodyError::Read(error) => CallError::Body(error),
+                    })?
             }
         };
         *self = ClientBody::full(bytes.clone());

@@ -37,7 +37,8 @@ use super::body::ClientBody;
 use super::exchange::Refusal;
 use crate::config::Transport;
 use crate::layers::Exchanges;
-use crate::layers::qos_http_cache::HttpCache;
+use crate::layers::qos_http_cache::BackendCache;
+use crate::memory_budget::{BudgetError, ExceededLimit};
 use crate::tls::Stamps;
 
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
@@ -52,10 +53,14 @@ pub enum CallError {
     Address(#[from] http::uri::InvalidUri),
     #[error("the backend request failed: {}", whole(.0))]
     Exchange(#[from] ExchangeError),
-    #[error(
-        "the request body is too large to buffer; an endpoint with a single backend has no limit"
-    )]
-    BodyTooLarge,
+    #[error("the request body is too large to process: {0}")]
+    BodyTooLarge(ExceededLimit),
+    #[error("the backend's response is too large to process: {0}; no-op endpoints have no limit")]
+    ResponseTooLarge(ExceededLimit),
+    #[error("the response is nested more than {0} levels deep, which only JSON output allows")]
+    ResponseTooDeep(usize),
+    #[error("{}", BudgetError::Exhausted)]
+    Overloaded,
     /// Neither 200 nor 201. In KrakenD's words: clients may read them.
     #[error("invalid status code {} {asked}", .status.as_u16())]
     Status {
@@ -86,6 +91,32 @@ pub enum CallError {
     BadRedirect(String),
 }
 
+impl CallError {
+    pub fn from_request_budget(error: BudgetError) -> Self {
+        match error {
+            BudgetError::TooLarge(limit) => Self::BodyTooLarge(limit),
+            BudgetError::Exhausted => Self::Overloaded,
+        }
+    }
+
+    pub fn from_response_budget(error: BudgetError) -> Self {
+        match error {
+            BudgetError::TooLarge(limit) => Self::ResponseTooLarge(limit),
+            BudgetError::Exhausted => Self::Overloaded,
+        }
+    }
+
+    /// The status for a rejection by the gateway's own limits, which says nothing about any backend.
+    pub fn limit_status(&self) -> Option<StatusCode> {
+        match self {
+            Self::BodyTooLarge(_) => Some(StatusCode::PAYLOAD_TOO_LARGE),
+            Self::Overloaded => Some(StatusCode::SERVICE_UNAVAILABLE),
+            Self::Several(errors) => errors.iter().find_map(Self::limit_status),
+            _ => None,
+        }
+    }
+}
+
 fn lines(errors: &[CallError]) -> String {
     let lines: Vec<_> = errors.iter().map(CallError::to_string).collect();
     lines.join("\n")
@@ -108,7 +139,7 @@ fn whole(error: &dyn std::error::Error) -> String {
 pub struct HttpClient {
     shared: Arc<Shared>,
     /// Of a backend that wants one.
-    cache: Option<Arc<HttpCache>>,
+    cache: Option<BackendCache>,
     /// Of a backend that telemetry is told of.
     exchanges: Option<Arc<Exchanges>>,
     /// Whether a redirect may get the body as well, which has been read then.
@@ -153,7 +184,7 @@ impl HttpClient {
     }
 
     /// The same for a backend with `qos/http-cache`.
-    pub fn with_cache(&self, cache: Option<Arc<HttpCache>>) -> Self {
+    pub fn with_cache(&self, cache: Option<BackendCache>) -> Self {
         HttpClient {
             cache,
             ..self.clone()
@@ -172,21 +203,24 @@ impl HttpClient {
         }
     }
 
-    async fn send(&self, hop: &Hop, body: ClientBody) -> Result<Response<AnswerBody>, CallError> {
-        let is_repeatable = body.is_none() && hop.method.is_idempotent();
+    async fn send(
+        &self,
+        hop: &Hop,
+        mut body: ClientBody,
+    ) -> Result<Response<AnswerBody>, CallError> {
+        let is_repeatable = body.is_none() && hop.method.is_safe();
         let asks_for_gzip = self.asks_for_gzip(hop);
-        let request = self.request(hop, body, asks_for_gzip);
-        let sent = match self.shared.transport.response_header_timeout {
-            None => self.shared.pool.request(request).await,
-            Some(limit) => Box::pin(self.send_within(limit, request)).await?,
-        };
-        let response = match sent {
-            // The backend closed a kept connection while the request was on its way: that says nothing about the request.
-            Err(ExchangeError::Stale(_)) if is_repeatable => {
-                let again = self.request(hop, ClientBody::Empty, asks_for_gzip);
-                Box::pin(self.shared.pool.request(again)).await?
+        let response = loop {
+            let body = std::mem::replace(&mut body, ClientBody::Empty);
+            let request = self.request(hop, body, asks_for_gzip);
+            let sent = match self.shared.transport.response_header_timeout {
+                None => self.shared.pool.request(request).await,
+                Some(limit) => Box::pin(self.send_within(limit, request)).await?,
+            };
+            // The backend closed a pooled connection while the request was on its way. Each attempt uses up one of them.
+            if !(is_repeatable && matches!(sent, Err(ExchangeError::Stale(_)))) {
+                break sent?;
             }
-            other => other?,
         };
         let (mut parts, body) = response.into_parts();
         let has_body = || !hyper::body::Body::is_end_stream(&body);

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Limited};
 
 use super::body::Body;
 use super::client::{AnswerBody, CallError, HttpClient, exchange, is_packed, without_credentials};
@@ -14,17 +13,20 @@ use super::decode;
 use super::exchange::{Answer, NextProxy, Proxy, Request};
 use super::headers;
 use super::manipulate::Manipulation;
+use crate::body_buffer::{ReadBodyError, read_body};
 use crate::config::{Backend, Encoding, UrlPattern};
 use crate::json::Json;
 use crate::layers::backend_http::OnError;
 use crate::layers::backend_http_client;
 use crate::layers::modifier_martian::{Modifier, NewBody};
+use crate::memory_budget::Reservation;
+use crate::offload;
 
-/// Largest answer of a backend that is decoded.
-const MAX_DECODED_BYTES: usize = 64 * 1024 * 1024;
-
-/// A larger one has a thread of its own: its core has other requests to answer.
-const LARGE_BYTES: usize = 512 * 1024;
+/// A larger response is decoded on another thread. JSON needs no tree, and is far cheaper than markup.
+const INLINE_JSON_BYTES: usize = 256 * 1024;
+const INLINE_MARKUP_BYTES: usize = 16 * 1024;
+/// An estimate of the memory for one XML tag in the tree.
+const TAG_BYTES: usize = 200;
 
 const CHUNKED: HeaderValue = HeaderValue::from_static("chunked");
 
@@ -33,7 +35,7 @@ pub struct Fetch {
     client: HttpClient,
     encoding: Encoding,
     is_collection: bool,
-    manipulation: Manipulation,
+    manipulation: Arc<Manipulation>,
     on_error: OnError,
     /// Method and pattern, as errors name them.
     name: String,
@@ -49,7 +51,7 @@ impl Fetch {
             client,
             encoding: backend.encoding,
             is_collection: backend.is_collection,
-            manipulation: Manipulation::new(backend),
+            manipulation: Arc::new(Manipulation::new(backend)),
             on_error: OnError::of(backend),
             name: format!("[{} {}]:", backend.method, pattern.templated()),
             modifier: Modifier::of(backend),
@@ -110,21 +112,38 @@ impl Fetch {
             None if is_packed(&parts.headers) => read(body.unpacked()).await?,
             None => read(body).await?,
         };
-        let (encoding, is_collection) = (self.encoding, self.is_collection);
-        let data = match text.len() > LARGE_BYTES {
-            true => {
-                let text = text.clone();
-                let decoding = move || decode::data(encoding, is_collection, &text);
-                let decoded = tokio::task::spawn_blocking(decoding).await;
-                decoded.map_err(|error| CallError::Decode(error.to_string()))??
-            }
-            false => decode::data(encoding, is_collection, &text)?,
+        let inline_bytes = if self.is_markup() {
+            INLINE_MARKUP_BYTES
+        } else {
+            INLINE_JSON_BYTES
         };
-        let mut answer = Answer::of(self.manipulation.apply(data));
+        let data = if text.len() > inline_bytes {
+            Box::pin(self.decode_large(text.clone())).await?
+        } else {
+            let data = decode::data(self.encoding, self.is_collection, &text)?;
+            self.manipulation.apply(data)
+        };
+        let mut answer = Answer::of(data);
         if self.encoding == Encoding::String && std::str::from_utf8(&text).is_err() {
             answer.raw_text = Some(text);
         }
         Ok(answer)
+    }
+
+    fn is_markup(&self) -> bool {
+        matches!(self.encoding, Encoding::Xml | Encoding::Rss)
+    }
+
+    async fn decode_large(&self, text: Bytes) -> Result<Json, CallError> {
+        let (encoding, is_collection) = (self.encoding, self.is_collection);
+        let (manipulation, is_markup) = (self.manipulation.clone(), self.is_markup());
+        let decoding = offload::run(move || {
+            let tags = is_markup.then(|| memchr::memchr_iter(b'<', &text).count());
+            let working_memory = Reservation::of(text.len() + tags.unwrap_or(0) * TAG_BYTES);
+            let _reservation = working_memory.map_err(CallError::from_response_budget)?;
+            Ok(manipulation.apply(decode::data(encoding, is_collection, &text)?))
+        });
+        decoding.await
     }
 }
 
@@ -135,13 +154,16 @@ impl Proxy for Fetch {
 }
 
 async fn read(body: AnswerBody) -> Result<Bytes, CallError> {
-    let collected = Limited::new(body, MAX_DECODED_BYTES).collect();
-    Ok(collected.await.map_err(CallError::Body)?.to_bytes())
+    read_body(body).await.map_err(|error| match error {
+        ReadBodyError::Budget(error) => CallError::from_response_budget(error),
+        ReadBodyError::Read(error) => CallError::Body(error),
+    })
 }
 
 fn passed_through(response: Response<AnswerBody>, deadline: tokio::time::Instant) -> Answer {
     let (mut parts, body) = response.into_parts();
-    headers::strip_hop_by_hop(&mut parts.headers);
+    headers::remove_connection_options(&mut parts.headers);
+    headers::remove_hop_by_hop(&mut parts.headers);
     let mut answer = Answer::of(Json::empty_object());
     answer.status = parts.status;
     answer.headers = parts.headers;

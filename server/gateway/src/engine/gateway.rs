@@ -19,6 +19,7 @@ use super::own::{self, Kind};
 use super::route::{Lookup, RouteTable};
 use super::{ApplyError, Shared, counted, escape, headers, pipeline, render};
 use crate::config::ServiceConfig;
+use crate::header_values;
 use crate::json::Json;
 use crate::layers::{
     self, Log, Meters, Place, RetainedStates, Unlogged, qos_http_cache::SharedCaches,
@@ -165,7 +166,7 @@ impl Gateway {
     /// Answers one request.
     pub async fn handle(
         &self,
-        parts: http::request::Parts,
+        mut parts: http::request::Parts,
         body: ClientBody,
         peer: SocketAddr,
     ) -> Response<Body> {
@@ -181,8 +182,11 @@ impl Gateway {
                 render::empty(StatusCode::OK)
             }
             Some(_) => {
+                // First, or `Connection: X-Forwarded-For` would hide a client behind its balancer.
+                let client = self.config.router.client_ip.of(&parts.headers, peer);
+                headers::remove_connection_options(&mut parts.headers);
                 let visit = Visit {
-                    client: self.config.router.client_ip.of(&parts.headers, peer),
+                    client,
                     body,
                     params: Vec::new(),
                     destination: Destination::Nothing,
@@ -335,11 +339,9 @@ fn flaw(value: &str) -> Option<String> {
 
 /// Where a path leads that lacks the slash at its end, or has one too many. Proxies say what they took off its beginning.
 fn with_other_end(path: &str, headers: &HeaderMap) -> String {
-    let prefix = headers.get("x-forwarded-prefix");
-    let prefix = prefix.and_then(|prefix| prefix.to_str().ok());
-    let prefix = prefix.unwrap_or_default().chars();
+    let prefix = header_values::first_text(headers, "x-forwarded-prefix");
     let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '/' | '-');
-    let prefix: String = prefix.filter(is_plain).collect();
+    let prefix: String = prefix.chars().filter(is_plain).collect();
     match path.strip_suffix('/') {
         Some(shorter) => format!("{prefix}{shorter}"),
         None => format!("{prefix}{path}/"),

@@ -7,6 +7,7 @@ use krakend_document::Syntax;
 
 use super::escape;
 use crate::config::{AllowList, ServiceConfig};
+use crate::header_values;
 
 /// The gateway's own version, for those who run it.
 pub const GATEWAY_VERSION: &str = concat!("krakend-node/", env!("CARGO_PKG_VERSION"));
@@ -170,7 +171,7 @@ pub fn for_backends(
     version: &VersionHeaders,
 ) -> HeaderMap {
     let mut headers = passing.of(client);
-    strip_hop_by_hop(&mut headers);
+    remove_hop_by_hop(&mut headers);
     headers.remove(header::EXPECT);
     let host = headers
         .remove(header::HOST)
@@ -208,20 +209,24 @@ fn written(address: IpAddr) -> HeaderValue {
     HeaderValue::from_bytes(&text[..length]).unwrap_or(NOBODY)
 }
 
-/// Removes what belongs to the connection, also what `Connection` names.
-pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    let says_nothing = |value: &&str| matches!(*value, "keep-alive" | "close");
-    let named = headers.get_all(header::CONNECTION).iter();
-    let named = named.filter_map(|value| value.to_str().ok());
-    let named = named.filter(|value| !says_nothing(value));
-    let named = named.flat_map(|value| value.split(','));
-    let named: Vec<HeaderName> = named.filter_map(|name| name.trim().parse().ok()).collect();
-    // Most have one of them, or none.
-    while let Some(name) = headers.keys().find(|name| HOP_BY_HOP.contains(name)) {
-        let name = name.clone();
+/// Removes the headers that `Connection` names. It must run on arrival: later, a client could name a header that the gateway wrote.
+///
+/// `Host` and the standard hop-by-hop headers stay for scripts and checks to read.
+pub fn remove_connection_options(headers: &mut HeaderMap) {
+    let is_usual = |name: &&[u8]| matches!(*name, b"keep-alive" | b"close");
+    let named = header_values::items(headers, header::CONNECTION, b',').filter(|it| !is_usual(it));
+    let named = named.filter_map(|name| HeaderName::from_bytes(name).ok());
+    let named = named.filter(|name| *name != header::HOST && !HOP_BY_HOP.contains(name));
+    for name in named.collect::<Vec<_>>() {
         headers.remove(name);
     }
-    for name in named {
+}
+
+/// Removes the standard hop-by-hop headers.
+pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    // Most messages have one of them, or none.
+    while let Some(name) = headers.keys().find(|name| HOP_BY_HOP.contains(name)) {
+        let name = name.clone();
         headers.remove(name);
     }
 }

@@ -27,8 +27,8 @@ mod yaml;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use body::ClientBody;
 pub use body::{Body, BodyError};
-pub(crate) use body::{ClientBody, MAX_BUFFERED_BYTES};
 pub(crate) use client::{
     AnswerBody, CallError, HttpClient, Listener, exchange, without_credentials,
 };
@@ -37,7 +37,7 @@ pub(crate) use escape::decode;
 pub(crate) use exchange::{
     Answer, NextProxy, NextResponder, Params, Proxy, Refusal, Request, Responder, Visit,
 };
-pub use headers::{GATEWAY_VERSION, gateway_version};
+pub use headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
 pub(crate) use merge::Merged;
 pub(crate) use responder::told;
 pub use route::RouteTable;
@@ -179,6 +179,12 @@ impl Engine {
     /// Whether traffic is being sent elsewhere.
     pub fn is_draining(&self) -> bool {
         self.shared.draining.load(Ordering::Relaxed)
+    }
+
+    /// Whether this is the health path of the configuration that is being served.
+    pub fn is_health_path(&self, path: &str) -> bool {
+        let config = self.config();
+        config.is_some_and(|it| it.router.health_path.as_deref() == Some(path))
     }
 
     /// The configuration that is being served.

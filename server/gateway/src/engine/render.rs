@@ -5,9 +5,15 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 
 use super::body::Body;
+use super::client::CallError;
 use super::{xml, yaml};
 use crate::config::OutputEncoding;
-use crate::json::Json;
+use crate::header_values;
+use crate::json::{Json, Shape};
+use crate::offload::with_json_tree;
+
+/// The writers of XML and YAML recurse, so each level costs stack.
+const MAX_MARKUP_DEPTH: usize = 500;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 pub const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -21,6 +27,17 @@ const OFFERED: [(&str, OutputEncoding); 4] = [
     ("application/x-yaml", OutputEncoding::Yaml),
 ];
 const BARE_TEXT: HeaderValue = HeaderValue::from_static("text/plain");
+
+/// As [`data`] for XML and YAML, which are written from a tree.
+pub async fn markup(encoding: OutputEncoding, value: Json) -> Result<Response<Body>, CallError> {
+    let rendering = with_json_tree(value.to_bytes(), move |text| {
+        if Shape::of(text).depth > MAX_MARKUP_DEPTH {
+            return Err(CallError::ResponseTooDeep(MAX_MARKUP_DEPTH));
+        }
+        Ok(data(encoding, value, None))
+    });
+    rendering.await.map_err(CallError::from_response_budget)?
+}
 
 /// Merged data in the endpoint's output encoding, with status 200. `raw` is a text that is no UTF-8, as the backend sent it.
 pub fn data(encoding: OutputEncoding, data: Json, raw: Option<Bytes>) -> Response<Body> {
@@ -48,8 +65,8 @@ pub fn data(encoding: OutputEncoding, data: Json, raw: Option<Bytes>) -> Respons
 
 /// What a client takes, by the first of its `Accept` that can be written. KrakenD knows neither weights nor `application/yaml`.
 pub fn negotiated(headers: &HeaderMap) -> OutputEncoding {
-    let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok());
-    let accepted = accepted.unwrap_or_default().split(',');
+    let accepted = header_values::first_text(headers, ACCEPT);
+    let accepted = accepted.split(',');
     let accepted = accepted.map(|it| it.split(';').next().unwrap_or_default().trim());
     let accepted = accepted.filter(|it| !it.is_empty());
     let found = accepted.filter_map(|accepted| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 
 use super::body::Body;
@@ -14,6 +14,7 @@ use super::exchange::{Answer, NextProxy, NextResponder, Request, Responder, Visi
 use super::headers::{Passing, VersionHeaders};
 use super::{escape, headers, render};
 use crate::config::{AllowList, Endpoint, OutputEncoding, ServiceConfig};
+use crate::json::Json;
 use crate::layers::{Failures, Log, log_prefix};
 
 /// The innermost responder of an endpoint.
@@ -77,37 +78,45 @@ impl EndpointResponder {
             url: None,
             deadline: tokio::time::Instant::now() + self.timeout,
         };
-        match self.pipe.call(request).await {
-            Ok(answer) => self.write(encoding, answer),
-            Err(error) => self.fail(&error),
-        }
-    }
-
-    fn write(&self, encoding: OutputEncoding, answer: Answer) -> Response<Body> {
-        let has_data = answer.data.has_members();
-        let is_complete = has_data && answer.is_complete;
-        let passes_through = encoding == OutputEncoding::NoOp;
-        let mut headers = match has_data || passes_through {
-            true => answer.headers,
-            false => HeaderMap::new(),
+        let mut answer = match self.pipe.call(request).await {
+            Ok(answer) => answer,
+            Err(error) => return self.fail(&error),
         };
-        headers::mark(&mut headers, &self.version, is_complete);
-        if let Some(value) = self.cache_control.as_ref().filter(|_| is_complete) {
-            headers::put_first(&mut headers, CACHE_CONTROL, value.clone());
-        }
-        let mut response = match passes_through {
-            true => {
-                let body = answer.body.unwrap_or_else(|| Body::full(""));
+        let has_data = answer.data.has_members();
+        let data = std::mem::replace(&mut answer.data, Json::null());
+        let response = match encoding {
+            OutputEncoding::NoOp => {
+                let body = answer.body.take().unwrap_or_else(|| Body::full(""));
                 let mut response = Response::new(body);
                 *response.status_mut() = answer.status;
-                if answer.status == StatusCode::NOT_MODIFIED {
-                    // As Go's server: whoever asked has the type of what it has.
-                    headers.remove(CONTENT_TYPE);
-                }
                 response
             }
-            false => render::data(encoding, answer.data, answer.raw_text),
+            OutputEncoding::Xml | OutputEncoding::Yaml => {
+                match Box::pin(render::markup(encoding, data)).await {
+                    Ok(response) => response,
+                    Err(error) => return self.fail(&error),
+                }
+            }
+            _ => render::data(encoding, data, answer.raw_text.take()),
         };
+        let forwards_headers = has_data || encoding == OutputEncoding::NoOp;
+        if !forwards_headers {
+            answer.headers.clear();
+        }
+        answer.is_complete &= has_data;
+        self.with_headers(response, answer)
+    }
+
+    fn with_headers(&self, mut response: Response<Body>, answer: Answer) -> Response<Body> {
+        let mut headers = answer.headers;
+        headers::mark(&mut headers, &self.version, answer.is_complete);
+        if let Some(value) = self.cache_control.as_ref().filter(|_| answer.is_complete) {
+            headers::put_first(&mut headers, CACHE_CONTROL, value.clone());
+        }
+        if response.status() == StatusCode::NOT_MODIFIED {
+            // As Go's server: the client knows the type of its own copy.
+            headers.remove(CONTENT_TYPE);
+        }
         for (name, value) in response.headers() {
             headers.insert(name, value.clone());
         }
@@ -143,14 +152,21 @@ impl EndpointResponder {
         };
         let status = match error {
             CallError::Refused(refusal) => refusal.status,
-            CallError::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             CallError::StepUp => StatusCode::BAD_REQUEST,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => error
+                .limit_status()
+                .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
         };
-        let text = match self.tells_errors {
-            true => told(error),
-            false => String::new(),
-        };
+        // These messages name a limit of the gateway, and reveal nothing about its backends.
+        let is_public = matches!(
+            error,
+            CallError::BodyTooLarge(_)
+                | CallError::ResponseTooLarge(_)
+                | CallError::ResponseTooDeep(_)
+                | CallError::Overloaded
+        );
+        let has_text = self.tells_errors || is_public;
+        let text = if has_text { told(error) } else { String::new() };
         let mut response = Response::new(Body::full(text));
         *response.status_mut() = status;
         failures.travel_with(&mut response);
@@ -161,7 +177,10 @@ impl EndpointResponder {
                 headers.append(name, value.clone());
             }
         }
-        if self.tells_errors && status != StatusCode::NOT_MODIFIED {
+        if error.limit_status() == Some(StatusCode::SERVICE_UNAVAILABLE) {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if has_text && status != StatusCode::NOT_MODIFIED {
             let content_type = refusal.and_then(|it| it.content_type.clone());
             headers.insert(CONTENT_TYPE, content_type.unwrap_or(render::TEXT));
         }

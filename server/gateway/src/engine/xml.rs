@@ -5,7 +5,7 @@ use compact_str::CompactString;
 
 use super::client::CallError;
 use super::error_details::ErrorDetails;
-use super::xml_tree::{self, Element, MAX_DEPTH, Part};
+use super::xml_tree::{self, Element, Part};
 use crate::json::{Json, Object};
 
 const TEXT: &str = "#text";
@@ -53,6 +53,8 @@ fn add(members: &mut Object, name: CompactString, value: Json) {
 }
 
 /// The document for a client. Empty where KrakenD writes nothing: an attribute cannot hold an object.
+///
+/// Recurses: the caller bounds the depth.
 pub fn write(data: Json) -> String {
     let mut members = data.into_object().unwrap_or_default();
     for (name, value) in &mut members {
@@ -74,24 +76,21 @@ pub fn write(data: Json) -> String {
         None => (ROOT.into(), members.into()),
     };
     let mut out = String::new();
-    match push(&mut out, &name, value, 0) {
+    match push(&mut out, &name, value) {
         Some(()) => out,
         None => String::new(),
     }
 }
 
 /// Writes an element; `None` for what XML cannot say.
-fn push(out: &mut String, name: &str, value: Json, depth: usize) -> Option<()> {
-    if depth == MAX_DEPTH {
-        return None;
-    }
+fn push(out: &mut String, name: &str, value: Json) -> Option<()> {
     if value.is_array() {
         let items = value.into_array()?;
         if items.is_empty() {
             push_parts(out, &["<", name, "/>"]);
         }
         for item in items {
-            push(out, name, item, depth + 1)?;
+            push(out, name, item)?;
         }
         return Some(());
     }
@@ -124,7 +123,7 @@ fn push(out: &mut String, name: &str, value: Json, depth: usize) -> Option<()> {
         out.push_str(&plain(&text)?);
     }
     for (name, value) in inner {
-        push(out, &name, value, depth + 1)?;
+        push(out, &name, value)?;
     }
     push_parts(out, &["</", name, ">"]);
     Some(())

@@ -11,7 +11,7 @@ use quick_xml::{Reader, XmlVersion};
 use super::client::CallError;
 
 /// Elements within each other. Each costs stack, and no document of any use comes near.
-pub const MAX_DEPTH: usize = 500;
+const MAX_DEPTH: usize = 500;
 
 /// An element without the prefix of its name, which stands beside it.
 #[derive(Debug)]

@@ -5,32 +5,26 @@ use std::fmt::Write as _;
 use super::error_details::ErrorDetails;
 use crate::json::Json;
 
-/// Lists and objects within each other. Each costs stack.
-const MAX_DEPTH: usize = 500;
-
 /// What other readers of YAML would take for something else than text.
 const RESERVED: [&str; 26] = [
     "null", "Null", "NULL", "~", "true", "True", "TRUE", "false", "False", "FALSE", "y", "Y",
     "yes", "Yes", "YES", "n", "N", "no", "No", "NO", "on", "On", "ON", "off", "Off", "OFF",
 ];
 
-/// Empty for data that goes too deep.
+/// Recurses: the caller bounds the depth.
 pub fn write(data: Json) -> String {
     if data.is_null() {
         return "{}\n".to_owned();
     }
     let mut out = String::new();
-    match push(&mut out, data, 0, 0) {
+    match push(&mut out, data, 0) {
         Some(()) => out,
         None => String::new(),
     }
 }
 
 /// Writes a value where the line stands, and ends the line.
-fn push(out: &mut String, value: Json, indent: usize, depth: usize) -> Option<()> {
-    if depth == MAX_DEPTH {
-        return None;
-    }
+fn push(out: &mut String, value: Json, indent: usize) -> Option<()> {
     let mut is_first = true;
     let mut begin = |out: &mut String| {
         if !std::mem::take(&mut is_first) {
@@ -44,14 +38,14 @@ fn push(out: &mut String, value: Json, indent: usize, depth: usize) -> Option<()
             out.push(':');
             match ErrorDetails::read(&name, &value) {
                 Some(details) => push_details(out, &details, indent),
-                None => push_member(out, value, indent, depth)?,
+                None => push_member(out, value, indent)?,
             }
         }
     } else if has_items(&value) {
         for item in value.into_array()? {
             begin(out);
             out.push_str("- ");
-            push(out, item, indent + 2, depth + 1)?;
+            push(out, item, indent + 2)?;
         }
     } else {
         push_scalar(out, &value, indent);
@@ -60,18 +54,18 @@ fn push(out: &mut String, value: Json, indent: usize, depth: usize) -> Option<()
     Some(())
 }
 
-fn push_member(out: &mut String, value: Json, indent: usize, depth: usize) -> Option<()> {
+fn push_member(out: &mut String, value: Json, indent: usize) -> Option<()> {
     let inner = match (value.has_members(), has_items(&value)) {
         (true, _) => indent + 2,
         (_, true) => indent,
         _ => {
             out.push(' ');
-            return push(out, value, indent, depth + 1);
+            return push(out, value, indent);
         }
     };
     out.push('\n');
     out.extend(std::iter::repeat_n(' ', inner));
-    push(out, value, inner, depth + 1)
+    push(out, value, inner)
 }
 
 /// Go's structure lies within another one.

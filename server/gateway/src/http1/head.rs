@@ -14,6 +14,8 @@ use crate::MAX_HEADERS;
 
 /// Nearly all heads have fewer, and room for more costs each of them time.
 const USUAL_HEADERS: usize = 32;
+/// The most that [`Uri`] holds.
+const MAX_TARGET_BYTES: usize = 65_534;
 
 /// Why a request is not taken. In the words of Go's server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,12 +26,16 @@ pub enum Flaw {
     NoHost,
     #[error("400 Bad Request: malformed Host header")]
     BadHost,
+    #[error("414 URI Too Long")]
+    TargetTooLong,
     #[error("417 Expectation Failed")]
     Expectation,
     #[error("431 Request Header Fields Too Large")]
     TooLarge,
     #[error("501 Not Implemented")]
     Encoding,
+    #[error("503 Service Unavailable")]
+    Overloaded,
     #[error("505 HTTP Version Not Supported: unsupported protocol version")]
     Version,
 }
@@ -180,7 +186,7 @@ pub fn read_request(head: &Bytes) -> Result<RequestHead, Flaw> {
         }
         _ => return Err(Flaw::Malformed),
     };
-    let uri = uri(head, target).ok_or(Flaw::Malformed)?;
+    let uri = uri(head, target)?;
     if uri.path().is_empty() && uri.scheme().is_none() && method != Method::CONNECT {
         return Err(Flaw::Malformed);
     }
@@ -246,7 +252,13 @@ fn check_host(headers: &HeaderMap, method: &Method, version: Version) -> Result<
 }
 
 /// A request's target. Go's server takes characters in it that [`Uri`] does not (`?q="a"`, `?filter=price>10`): they are escaped.
-fn uri(head: &Bytes, target: &[u8]) -> Option<Uri> {
+fn uri(head: &Bytes, target: &[u8]) -> Result<Uri, Flaw> {
+    let parse = |target: Bytes| {
+        if target.len() > MAX_TARGET_BYTES {
+            return Err(Flaw::TargetTooLong);
+        }
+        Uri::from_maybe_shared(target).map_err(|_| Flaw::Malformed)
+    };
     let is_escaped = |byte: &u8| {
         matches!(
             byte,
@@ -254,7 +266,7 @@ fn uri(head: &Bytes, target: &[u8]) -> Option<Uri> {
         )
     };
     if !target.iter().any(is_escaped) {
-        return Uri::from_maybe_shared(head.slice_ref(target)).ok();
+        return parse(head.slice_ref(target));
     }
     let mut escaped = String::with_capacity(target.len() + 32);
     for byte in target {
@@ -263,7 +275,7 @@ fn uri(head: &Bytes, target: &[u8]) -> Option<Uri> {
             false => escaped.push(char::from(*byte)),
         }
     }
-    Uri::from_maybe_shared(Bytes::from(escaped)).ok()
+    parse(Bytes::from(escaped))
 }
 
 /// Reads a whole head. `None` for one that another follows (100 to 199).

@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
+use http::HeaderName;
 use memchr::memchr;
 
 use super::{HEAD_ROOM, MOST_ROOM};
@@ -139,10 +140,15 @@ impl Chunks {
         if line.len() > MOST_OF_LINE {
             return Err(bad("a chunk's line is too long"));
         }
+        // Some parsers end a line at a bare carriage return.
+        if line.iter().any(|it| it.is_ascii_control() && *it != b'\t') {
+            return Err(bad("a chunk's line has a control character"));
+        }
         self.beside += end as u64 + 1;
         self.next = match self.next {
             Next::Trailer if line.is_empty() => Next::Nothing,
-            Next::Trailer => Next::Trailer,
+            Next::Trailer if is_field(line) => Next::Trailer,
+            Next::Trailer => return Err(bad("a trailer is not a header field")),
             _ => match size(line)? {
                 0 => Next::Trailer,
                 size => {
@@ -159,6 +165,10 @@ impl Chunks {
         read.advance(end + 1);
         Ok(true)
     }
+}
+
+fn is_field(line: &[u8]) -> bool {
+    memchr(b':', line).is_some_and(|colon| HeaderName::from_bytes(&line[..colon]).is_ok())
 }
 
 /// The number before a chunk's extensions.
@@ -228,6 +238,11 @@ mod tests {
             "1\r\nab\r\n",
             "1\r\na\n0\r\n\r\n",
             "10000000000000000\r\na",
+            "1;a\rb\r\na\r\n0\r\n\r\n",
+            "0\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n",
+            "0\r\nGET http://x/ HTTP/1.1\r\n\r\n",
+            "0\r\nA: 1\r\n folded: 2\r\n\r\n",
+            "0\r\nA: 1\r2\r\n\r\n",
             &long,
             &beside,
         ] {

@@ -30,6 +30,13 @@ pub const HEAD_ROOM: usize = 4 * 1024;
 /// For bodies.
 const MOST_ROOM: usize = 64 * 1024;
 
+/// Frees an idle connection's buffer if a large message has grown it. Its `capacity` only shows the part behind that message.
+pub fn release_if_large(buffer: &mut BytesMut) {
+    if buffer.is_empty() && buffer.try_reclaim(4 * HEAD_ROOM) {
+        *buffer = BytesMut::new();
+    }
+}
+
 /// Reads what is there; 0 is the end. `room` is made where there is none.
 pub fn fill<S: AsyncRead + Unpin>(
     stream: &mut S,

@@ -22,6 +22,8 @@ pub struct Out {
     written: usize,
     large: Bytes,
     end: &'static [u8],
+    /// Changes whenever the peer takes data.
+    total_written: usize,
 }
 
 impl Out {
@@ -36,6 +38,10 @@ impl Out {
 
     pub fn is_empty(&self) -> bool {
         self.written == self.small.len() && self.large.is_empty() && self.end.is_empty()
+    }
+
+    pub fn total_written(&self) -> usize {
+        self.total_written
     }
 
     /// Adds data, and what ends it. Only while there [is room](Self::has_room).
@@ -72,6 +78,7 @@ impl Out {
     }
 
     fn forget(&mut self, mut written: usize) {
+        self.total_written = self.total_written.wrapping_add(written);
         let small = written.min(self.small.len() - self.written);
         self.written += small;
         written -= small;
@@ -83,6 +90,10 @@ impl Out {
         }
         let large = written.min(self.large.len());
         self.large.advance(large);
+        if large > 0 && self.large.is_empty() {
+            // Even an empty slice keeps its allocation alive.
+            self.large = Bytes::new();
+        }
         self.end = &self.end[written - large..];
     }
 }
@@ -141,5 +152,15 @@ mod tests {
             let expected = format!("head small end {large} end").repeat(2);
             assert_eq!(String::from_utf8(slow.1).expect("text"), expected);
         }
+    }
+
+    #[test]
+    fn written_data_is_released() {
+        let data = Bytes::from("x".repeat(COPIED + 1));
+        let mut out = Out::default();
+        out.push(data.clone(), b"");
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        let written = out.poll_write(&mut Slow(1_000, Vec::new()), &mut cx);
+        assert!(matches!(written, Poll::Ready(Ok(()))) && data.is_unique());
     }
 }

@@ -18,6 +18,7 @@ pub struct Sending<B> {
     /// Dropped as soon as it has given everything: whoever waits for that hears of it before the other end sees the last byte.
     body: Option<B>,
     sizing: Option<Sizing>,
+    is_blocked: bool,
 }
 
 /// How far a body got into what goes out.
@@ -40,12 +41,27 @@ where
         Self {
             body: Some(body).filter(|_| has_more),
             sizing,
+            is_blocked: false,
         }
     }
 
     /// Of an empty body.
     pub fn nothing(sizing: Option<Sizing>) -> Self {
-        Self { body: None, sizing }
+        Self {
+            body: None,
+            sizing,
+            is_blocked: false,
+        }
+    }
+
+    /// Whether the last poll waited for the peer to read, rather than for the body.
+    pub fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
+    /// The body, unless it has given everything.
+    pub fn body(&self) -> Option<&B> {
+        self.body.as_ref()
     }
 
     /// Sends what there is. Ready once all of it is out.
@@ -55,6 +71,7 @@ where
         stream: &mut S,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
+        self.is_blocked = true;
         loop {
             let put = self.put(out, cx);
             // Also before an error: the other end sees how far it came.
@@ -66,6 +83,7 @@ where
                 Put::All => return Pin::new(stream).poll_flush(cx),
                 Put::Waiting => {
                     ready!(Pin::new(&mut *stream).poll_flush(cx))?;
+                    self.is_blocked = false;
                     return Poll::Pending;
                 }
             }

@@ -3,6 +3,7 @@
 //! changes a value opens it level by level; the rest is never looked at again.
 
 mod rewrite;
+mod shape;
 mod text;
 
 #[cfg(test)]
@@ -17,6 +18,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub use rewrite::JsonError;
+pub use shape::Shape;
 
 /// The members of an object, in the order in which they are written.
 pub type Object = BTreeMap<CompactString, Json>;

@@ -21,6 +21,7 @@ use super::{NamedLog, Notes, Place};
 use crate::engine::{
     Answer, CallError, ClientBody, HttpClient, NextProxy, Proxy, Refusal, Request, escape, exchange,
 };
+use crate::header_values;
 
 /// A token ends so much earlier for us: it has to get to the backend.
 const MARGIN: Duration = Duration::from_secs(10);
@@ -226,9 +227,8 @@ impl Grant {
         if !parts.status.is_success() {
             return Err(format!("the answer is {}", parts.status));
         }
-        let kind = parts.headers.get(CONTENT_TYPE);
-        let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-        read_token(kind, &text)
+        let kind = header_values::first_text(&parts.headers, CONTENT_TYPE);
+        read_token(&kind, &text)
     }
 }
 
@@ -264,11 +264,6 @@ fn read_token(kind: &str, text: &[u8]) -> Result<Token, String> {
         kind if kind.eq_ignore_ascii_case("basic") => "Basic",
         kind => kind,
     };
-    let seconds = match members.get("expires_in") {
-        Some(Value::String(text)) => text.parse().unwrap_or_default(),
-        Some(value) => value.as_i64().unwrap_or_default(),
-        None => 0,
-    };
     let token = member("access_token");
     if token.is_empty() {
         return Err("the answer has no access_token".to_owned());
@@ -278,10 +273,20 @@ fn read_token(kind: &str, text: &[u8]) -> Result<Token, String> {
     header.set_sensitive(true);
     Ok(Token {
         header,
-        // One that ended before it began is fetched anew for the next request.
-        lifetime: (seconds != 0)
-            .then(|| Duration::from_secs(u64::try_from(seconds).unwrap_or_default())),
+        lifetime: members.get("expires_in").and_then(lifetime),
     })
+}
+
+/// `None` for a token that does not expire. One whose lifetime is negative or unreadable serves a single request.
+fn lifetime(expires_in: &Value) -> Option<Duration> {
+    let seconds = match expires_in {
+        Value::Null => return None,
+        Value::String(text) if text.is_empty() => return None,
+        Value::String(text) => text.trim().parse().ok(),
+        number => number.as_f64(),
+    };
+    let lifetime = seconds.and_then(|it| Duration::try_from_secs_f64(it).ok());
+    (seconds != Some(0.0)).then(|| lifetime.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -335,6 +340,23 @@ mod tests {
             r#"{"access_token": "a\nb"}"#,
         ] {
             assert_eq!(read(json, text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_token_lives_for_ever_only_if_its_server_names_no_lifetime() {
+        for (expires_in, expected_ms) in [
+            ("1.0", Some(1_000)),
+            ("3.6e3", Some(3_600_000)),
+            (r#""0.5""#, Some(500)),
+            ("-1", Some(0)),
+            (r#""1h""#, Some(0)),
+            ("0", None),
+            ("null", None),
+        ] {
+            let value = serde_json::from_str(expires_in).expect("JSON");
+            let found = lifetime(&value).map(|it| it.as_millis());
+            assert_eq!(found, expected_ms, "{expires_in}");
         }
     }
 }

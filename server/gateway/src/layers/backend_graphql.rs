@@ -19,6 +19,8 @@ use super::proxy_static::as_go_reads;
 use super::{Notes, OptionNames, Place, ReadFile, go_names, url_query};
 use crate::engine::{Answer, CallError, ClientBody, NextProxy, Proxy, Refusal, Request};
 use crate::json::Json;
+use crate::memory_budget;
+use crate::offload::with_json_tree;
 
 pub const NAMESPACE: &str = "backend/graphql";
 
@@ -50,7 +52,7 @@ struct Operation {
 }
 
 struct GraphQlAdapter {
-    operation: Operation,
+    operation: Arc<Operation>,
     next: NextProxy,
 }
 
@@ -79,7 +81,10 @@ pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy
             .map_err(|error| format!("the query in {path} cannot be read: {error}"))?;
         operation.query = String::from_utf8_lossy(&query).into_owned();
     }
-    Ok(Arc::new(GraphQlAdapter { operation, next }))
+    Ok(Arc::new(GraphQlAdapter {
+        operation: Arc::new(operation),
+        next,
+    }))
 }
 
 impl Operation {
@@ -211,19 +216,24 @@ fn set_query(request: &mut Request, members: &[(&str, Json)]) -> Result<(), Call
 impl GraphQlAdapter {
     async fn send(&self, mut request: Request) -> Result<Answer, CallError> {
         let operation = &self.operation;
-        let variables = if operation.kind == "mutation" {
-            operation.variables_from_body(&request.body.read(request.deadline).await?)?
+        let members = if operation.kind == "mutation" {
+            let body = request.body.read(request.deadline).await?;
+            let operation = operation.clone();
+            let parsing = with_json_tree(body, move |body| {
+                let variables = operation.variables_from_body(body);
+                variables.map(|it| operation.members(it))
+            });
+            parsing.await.map_err(CallError::from_request_budget)??
         } else {
-            operation.variables_from_params(&request)
+            operation.members(operation.variables_from_params(&request))
         };
-        let members = operation.members(variables);
         if operation.method.eq_ignore_ascii_case("GET") {
             set_query(&mut request, &members)?;
             request.method = Method::GET;
             request.headers.remove(CONTENT_LENGTH);
             request.body = ClientBody::Empty;
         } else {
-            let body = encode_body(&members);
+            let body = memory_budget::count(encode_body(&members));
             request.method = Method::POST;
             request.headers.insert(CONTENT_LENGTH, body.len().into());
             request.body = ClientBody::full(body);

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use compact_str::{CompactString, ToCompactString as _};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, TryFutureExt as _};
 use serde_json::Value;
 
 use super::Notes;
 use crate::engine::{Answer, CallError, NextProxy, Proxy, Request};
 use crate::json::{Json, Object};
+use crate::offload::with_json_tree;
 
 pub const NAME: &str = "flatmap_filter";
 
@@ -104,24 +105,31 @@ impl Flatmap {
 }
 
 struct Filter {
-    flatmap: Flatmap,
+    flatmap: Arc<Flatmap>,
     next: NextProxy,
 }
 
 /// Around several backends: their merged answer is worked on, unless a part of it is missing.
 pub fn wrap(flatmap: Flatmap, next: NextProxy) -> NextProxy {
+    let flatmap = Arc::new(flatmap);
     Arc::new(Filter { flatmap, next })
+}
+
+impl Filter {
+    async fn filter(&self, request: Request) -> Result<Answer, CallError> {
+        let mut answer = self.next.call(request).await?;
+        if answer.errors.is_empty() {
+            let (flatmap, data) = (self.flatmap.clone(), answer.data);
+            let filtering = with_json_tree(data.to_bytes(), move |_| flatmap.apply(data));
+            answer.data = filtering.await.map_err(CallError::from_response_budget)?;
+        }
+        Ok(answer)
+    }
 }
 
 impl Proxy for Filter {
     fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
-        let called = self.next.call(request).map_ok(|mut answer| {
-            if answer.errors.is_empty() {
-                answer.data = self.flatmap.apply(answer.data);
-            }
-            answer
-        });
-        called.boxed()
+        self.filter(request).boxed()
     }
 }
 

@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt as _, Limited};
 use tokio::time::Instant;
 
 use super::proxy::{Options, shadow};
+use crate::body_buffer::read_body;
 use crate::config::{Backend, Endpoint, UrlPattern};
-use crate::engine::{
-    Answer, CallError, ClientBody, MAX_BUFFERED_BYTES, Merged, NextProxy, Proxy, Request,
-};
+use crate::engine::{Answer, CallError, ClientBody, Merged, NextProxy, Proxy, Request};
 use crate::json::{Json, Object};
 
 struct Sequence {
@@ -227,9 +225,8 @@ fn set(request: &mut Request, name: &str, value: String) {
 
 /// The text of an answer that is passed through.
 async fn whole(answer: &mut Answer) -> Option<String> {
-    let body = Limited::new(answer.body.take()?, MAX_BUFFERED_BYTES);
-    let read = body.collect().await.ok()?;
-    Some(String::from_utf8_lossy(&read.to_bytes()).into_owned())
+    let read = read_body(answer.body.take()?).await.ok()?;
+    Some(String::from_utf8_lossy(&read).into_owned())
 }
 
 impl Proxy for Sequence {

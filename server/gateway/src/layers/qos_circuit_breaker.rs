@@ -38,7 +38,7 @@ enum State {
 enum End {
     Success,
     Failure,
-    /// The client went away: that says nothing about the backend.
+    /// The client went away, or the gateway's own limits rejected the request: that says nothing about the backend.
     Abandoned,
 }
 
@@ -236,6 +236,7 @@ impl Layer {
         let result = self.next.call(request).await;
         trial.end = Some(match &result {
             Ok(_) => End::Success,
+            Err(error) if error.limit_status().is_some() => End::Abandoned,
             Err(_) => End::Failure,
         });
         result

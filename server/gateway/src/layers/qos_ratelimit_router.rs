@@ -14,6 +14,7 @@ use super::qos_ratelimit_bucket::{Bucket, LIMITED, Options, Rate};
 use super::qos_ratelimit_proxy::capacity_of;
 use super::{Failures, Notes, OptionNames, Place};
 use crate::engine::{Body, NextResponder, Responder, Visit};
+use crate::header_values;
 
 /// Clients that one limit remembers. Beyond that those go first who came only once.
 const MAX_CLIENTS: usize = 200_000;
@@ -259,8 +260,8 @@ impl Key {
         match self {
             Key::Ip(None) => Some(hasher.hash_one(visit.client)),
             Key::Ip(Some(name)) => {
-                let listed = header(name).and_then(|value| value.to_str().ok());
-                let first = listed.and_then(|list| list.split([',', ':']).next());
+                let listed = header_values::first_text(&visit.parts.headers, name);
+                let first = listed.split([',', ':']).next();
                 let address = first.and_then(|text| text.trim().parse().ok());
                 Some(hasher.hash_one(address.unwrap_or(visit.client)))
             }

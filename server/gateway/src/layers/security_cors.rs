@@ -18,6 +18,7 @@ use super::{NamedLog, Notes, Options, Place};
 use crate::config::nanoseconds;
 use crate::engine::headers::{canonical, put_first};
 use crate::engine::{Body, NextResponder, Responder, Visit, render};
+use crate::header_values;
 
 const ASKS_PRIVATE: HeaderName = HeaderName::from_static("access-control-request-private-network");
 const ALLOWS_PRIVATE: HeaderName = HeaderName::from_static("access-control-allow-private-network");
@@ -170,7 +171,7 @@ impl Rules {
                 false => Err("the method is not allowed"),
             };
         }
-        let text = origin.to_str().unwrap_or_default().to_lowercase();
+        let text = header_values::text(origin).to_lowercase();
         if !self.origins.iter().any(|allowed| allowed.is(&text)) {
             return Err("the origin is not allowed");
         }

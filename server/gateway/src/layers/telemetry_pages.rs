@@ -9,7 +9,7 @@ use http::{Method, Request, Response, StatusCode};
 
 use super::telemetry_logging::Log;
 use crate::engine::{Body, render};
-use crate::server::{Handler, Incoming, Port, Server, dual_stack, listen};
+use crate::server::{ConnectionLimits, Handler, Incoming, Port, Server, dual_stack, listen};
 use crate::statistics::Statistics;
 
 /// Readers at a time, on each port.
@@ -77,10 +77,14 @@ fn open(address: &str, shown: Shown) -> io::Result<Server> {
         Some(Ok(port)) => vec![(std::net::Ipv4Addr::UNSPECIFIED, port).into()],
         _ => address.to_socket_addrs()?.collect(),
     };
+    let limits = ConnectionLimits {
+        max_connections: MAX_READERS,
+        ..ConnectionLimits::DEFAULT
+    };
     let mut error = io::Error::other("no such address");
     for address in addresses {
         match listen(dual_stack(address)) {
-            Ok(listener) => return Server::start(listener, shown, Port::default(), MAX_READERS),
+            Ok(listener) => return Server::start(listener, shown, Port::default(), limits),
             Err(refused) => error = io::Error::other(refused),
         }
     }
@@ -129,5 +133,13 @@ impl Handler for Shown {
 
     fn is_draining(&self) -> bool {
         false
+    }
+
+    fn is_health_path(&self, _: &str) -> bool {
+        false
+    }
+
+    fn deadline(body: &Body) -> Option<tokio::time::Instant> {
+        body.deadline()
     }
 }

@@ -18,6 +18,7 @@ use serde_json::Value as Options;
 use super::{NamedLog, Notes, Place, go_names};
 use crate::engine::{Answer, Body, CallError, NextProxy, Proxy, Refusal, Request};
 use crate::json::Json;
+use crate::offload::with_json_tree;
 
 const OF_REQUESTS: &str = "req";
 const OF_ANSWERS: &str = "resp";
@@ -267,7 +268,7 @@ impl Checks {
 
 struct Checked {
     before: Checks,
-    after: Checks,
+    after: Arc<Checks>,
     next: NextProxy,
 }
 
@@ -280,7 +281,7 @@ pub fn wrap(options: &Options, next: NextProxy, place: &Place<'_>) -> Result<Nex
         true => next,
         false => Arc::new(Checked {
             before,
-            after,
+            after: Arc::new(after),
             next,
         }),
     })
@@ -300,7 +301,13 @@ impl Checked {
             // KrakenD asks nothing of an answer of which a part is missing.
             return Ok(answer);
         }
-        let failed = self.after.failed(|name| of_answer(name, &answer, &now));
+        let checks = self.after.clone();
+        let reads_data = checks.all.iter().any(|it| it.1.contains(&"resp_data"));
+        let data = reads_data.then(|| answer.data.to_bytes());
+        let checking = with_json_tree(data.unwrap_or_default(), move |_| {
+            (checks.failed(|name| of_answer(name, &answer, &now)), answer)
+        });
+        let (failed, answer) = checking.await.map_err(CallError::from_response_budget)?;
         failed.map_or(Ok(answer), |number| Err(CallError::Refused(denied(number))))
     }
 }

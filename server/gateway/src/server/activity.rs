@@ -1,12 +1,8 @@
 //! What a connection does, to find those that wait for their next request too long.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
-
-use hyper::body::{Body, Frame, SizeHint};
 
 /// When a connection last did something.
 #[derive(Debug)]
@@ -75,38 +71,6 @@ impl Drop for Busy {
     fn drop(&mut self) {
         self.0.touch();
         self.0.requests.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// An answer's body. Its connection is busy until it has been sent or dropped.
-pub(super) struct BusyBody<B> {
-    inner: B,
-    _busy: Busy,
-}
-
-impl<B> BusyBody<B> {
-    pub(super) fn new(inner: B, busy: Busy) -> Self {
-        Self { inner, _busy: busy }
-    }
-}
-
-impl<B: Body + Unpin> Body for BusyBody<B> {
-    type Data = B::Data;
-    type Error = B::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
-        Pin::new(&mut self.inner).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.inner.size_hint()
     }
 }
 

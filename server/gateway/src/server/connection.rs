@@ -9,25 +9,20 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use http::header::{COOKIE, HOST, HeaderValue};
 use http::{Request, Response, StatusCode};
-use hyper::body::Body as _;
-use hyper::rt::Executor;
-use hyper::server::conn::http2;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
 
-use super::activity::{Activity, BusyBody};
+use super::activity::Activity;
 use super::session::Session;
-use super::{Handler, Incoming, Port, Stage};
+use super::{Handler, Incoming, Port, Stage, http2};
 use crate::statistics::NO_ROUTE;
 
-/// What Go's HTTP/2 allows.
-const MAX_STREAMS: u32 = 250;
+/// With the kernel's nine probes, a client that has vanished is noticed after 150 seconds.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// A client that does not finish its TLS handshake is given up.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(75);
 /// How long a connection may have been idle where others wait for its place.
@@ -43,21 +38,23 @@ pub(super) struct Signals {
     pub(super) port: watch::Receiver<Arc<Port>>,
     /// Others wait for a place.
     pub(super) crowd: watch::Receiver<()>,
+    pub(super) send_timeout: Duration,
 }
 
 pub(super) struct Client<H> {
     handler: H,
     peer: SocketAddr,
-    activity: Arc<Activity>,
+    pub(super) activity: Arc<Activity>,
+    pub(super) send_timeout: Duration,
     /// How the port is served at the moment, and how this connection was let in.
     port: watch::Receiver<Arc<Port>>,
-    let_in: Arc<Port>,
+    pub(super) let_in: Arc<Port>,
     /// The next answer is the last one.
     is_ending: AtomicBool,
     /// There is to be no other request.
     is_over: AtomicBool,
     /// An answer over HTTP/2 cannot say that it is the last one.
-    end: Notify,
+    pub(super) end: Notify,
 }
 
 impl<H: Handler> Client<H> {
@@ -103,15 +100,15 @@ pub(super) async fn serve<H: Handler>(
     mut signals: Signals,
 ) {
     let _open = handler.statistics().record_connection();
-    // Small answers must not wait for the acknowledgement of the one before.
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, %peer, "the connection has no TCP_NODELAY");
+    if let Err(error) = configure(&stream) {
+        tracing::debug!(%error, %peer, "the options of a client connection cannot be set");
     }
     let port = signals.port.borrow_and_update().clone();
     let client = Arc::new(Client {
         handler,
         peer,
         activity: Activity::new(),
+        send_timeout: signals.send_timeout,
         port: signals.port.clone(),
         let_in: port.clone(),
         is_ending: AtomicBool::new(false),
@@ -119,9 +116,15 @@ pub(super) async fn serve<H: Handler>(
         end: Notify::new(),
     });
     let Some(tls) = &port.tls else {
-        return match port.h2c && begins_http2(&stream).await {
-            true => over_http2(stream, client, &port, signals).await,
-            false => over_http1(stream, client, &port, signals).await,
+        let is_http2 = if port.h2c {
+            detect_http2(&stream, &client, &port, &mut signals).await
+        } else {
+            Some(false)
+        };
+        return match is_http2 {
+            Some(true) => http2::serve(stream, client, &port, signals).await,
+            Some(false) => over_http1(stream, client, &port, signals).await,
+            None => {}
         };
     };
     let handshake = tokio::time::timeout(HANDSHAKE_WITHIN, handshake(stream, &tls.config));
@@ -132,7 +135,7 @@ pub(super) async fn serve<H: Handler>(
     };
     match stream {
         Ok(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2") => {
-            over_http2(stream, client, &port, signals).await;
+            http2::serve(stream, client, &port, signals).await;
         }
         Ok(stream) => over_http1(stream, client, &port, signals).await,
         Err(error) => tracing::debug!(%error, %peer, "a client did not come through TLS"),
@@ -153,18 +156,32 @@ async fn handshake(
     TlsAcceptor::from(config.clone()).accept(stream).await
 }
 
-/// Whether a client speaks HTTP/2 without having asked for it (`PRI * HTTP/2.0`).
-async fn begins_http2(stream: &TcpStream) -> bool {
+/// Whether a client speaks HTTP/2 with prior knowledge; `None` if it sends nothing in time. Clients write the preface
+/// (`PRI * HTTP/2.0`) in one piece, so a shorter beginning is left to HTTP/1 and its deadlines.
+async fn detect_http2<H: Handler>(
+    stream: &TcpStream,
+    client: &Client<H>,
+    port: &Port,
+    signals: &mut Signals,
+) -> Option<bool> {
     let mut first = [0; 3];
-    loop {
-        match stream.peek(&mut first).await {
-            Ok(length @ 1..3) if first[..length] == b"PRI"[..length] => {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            Ok(length) => return first[..length] == *b"PRI",
-            Err(_) => return false,
-        }
-    }
+    let head_timeout = port.limits.head.unwrap_or(Duration::MAX);
+    let length = tokio::select! {
+        biased;
+        peeked = tokio::time::timeout(head_timeout, stream.peek(&mut first)) => peeked.ok()?.ok()?,
+        _ = is_over(client, port, signals) => return None,
+    };
+    Some(first[..length] == *b"PRI")
+}
+
+/// Sets the options of Go's server.
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    // Small responses must not wait for the acknowledgement of the one before.
+    stream.set_nodelay(true)?;
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_INTERVAL)
+        .with_interval(KEEPALIVE_INTERVAL);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
 async fn over_http1<H, S>(stream: S, client: Arc<Client<H>>, port: &Port, mut signals: Signals)
@@ -184,43 +201,8 @@ where
     }
 }
 
-async fn over_http2<H, S>(stream: S, client: Arc<Client<H>>, port: &Port, mut signals: Signals)
-where
-    H: Handler,
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let answering = client.clone();
-    let service = service_fn(move |request| answer(answering.clone(), request));
-    let max_head_bytes = u32::try_from(port.max_head_bytes).unwrap_or(u32::MAX);
-    let connection = http2::Builder::new(Streams(port.limits.answer))
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(MAX_STREAMS)
-        .max_header_list_size(max_head_bytes)
-        .serve_connection(TokioIo::new(stream), service);
-    let connection = std::pin::pin!(connection);
-    let ends_soon = |connection: Pin<&mut _>| http2::Connection::graceful_shutdown(connection);
-    drive(connection, ends_soon, &client, port, &mut signals).await;
-}
-
-/// Runs the streams of HTTP/2: each is a request with its answer. One that takes longer than this is reset, as in Go.
-#[derive(Clone, Copy)]
-struct Streams(Option<Duration>);
-
-impl<F> Executor<F> for Streams
-where
-    F: Future + Send + 'static,
-    F::Output: Send,
-{
-    fn execute(&self, stream: F) {
-        match self.0 {
-            Some(limit) => drop(tokio::spawn(tokio::time::timeout(limit, stream))),
-            None => drop(tokio::spawn(stream)),
-        }
-    }
-}
-
 /// Goes on until the connection ends, and has it end well when it is time. False when the server is gone before.
-async fn drive<H, C, E>(
+pub(super) async fn drive<H, C, E>(
     mut connection: Pin<&mut C>,
     end_soon: impl FnOnce(Pin<&mut C>),
     client: &Client<H>,
@@ -256,6 +238,11 @@ where
     tokio::select! {
         ended = connection => told(ended),
         () = server_ends => false,
+        // HTTP/2 waits for the client to acknowledge the shutdown.
+        () = async {
+            client.activity.touch();
+            client.activity.idle_for(Some(client.send_timeout)).await;
+        } => false,
     }
 }
 
@@ -285,47 +272,5 @@ async fn is_over<H: Handler>(client: &Client<H>, port: &Port, signals: &mut Sign
         if is_over {
             return true;
         }
-    }
-}
-
-/// A request over HTTP/2, which has no headers of the connection.
-async fn answer<H: Handler>(
-    client: Arc<Client<H>>,
-    request: Request<hyper::body::Incoming>,
-) -> io::Result<Response<BusyBody<H::Body>>> {
-    let busy = client.activity.begin();
-    let mut request = request.map(|body| match body.is_end_stream() {
-        true => Incoming::Nothing,
-        false => {
-            let limit = client.let_in.limits.request;
-            Incoming::Http2(body, limit.map(|limit| Box::pin(tokio::time::sleep(limit))))
-        }
-    });
-    name_host(&mut request);
-    join_cookies(&mut request);
-    let response = client.answer(request).await?;
-    if client.is_ending() {
-        client.end.notify_one();
-    }
-    Ok(response.map(|body| BusyBody::new(body, busy)))
-}
-
-/// Over HTTP/2 there need not be such a header.
-fn name_host(request: &mut Request<Incoming>) {
-    let host = request.uri().authority();
-    let host = host.and_then(|host| HeaderValue::from_str(host.as_str()).ok());
-    if let Some(host) = host {
-        request.headers_mut().insert(HOST, host);
-    }
-}
-
-/// Over HTTP/2 each cookie may come in a line of its own (RFC 9113, 8.2.3); HTTP/1 has one.
-fn join_cookies(request: &mut Request<Incoming>) {
-    let lines = request.headers().get_all(COOKIE).iter();
-    let lines: Vec<&[u8]> = lines.map(HeaderValue::as_bytes).collect();
-    if lines.len() > 1
-        && let Ok(joined) = HeaderValue::from_bytes(&lines.join(&b"; "[..]))
-    {
-        request.headers_mut().insert(COOKIE, joined);
     }
 }

@@ -3,6 +3,9 @@
 mod activity;
 mod bind;
 mod connection;
+mod connection_limit;
+mod half_close;
+mod http2;
 mod incoming;
 mod receiving;
 mod session;
@@ -10,6 +13,7 @@ mod settings;
 mod tls;
 
 pub use bind::{BindError, dual_stack, listen};
+pub use connection_limit::ConnectionLimits;
 pub use incoming::Incoming;
 pub use settings::Port;
 pub use tls::TlsSettings;
@@ -26,21 +30,18 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use http::{Request, Response};
 use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::engine::{Body, Engine};
 use crate::statistics::Statistics;
 use connection::{Signals, serve};
+use connection_limit::ConnectionLimiter;
 
-/// More clients than this wait in the listener's queue.
-const MAX_CONNECTIONS: usize = 65_536;
 /// How long a stopping server still answers on kept connections, so that their clients learn of it from an answer.
 const LINGER: Duration = Duration::from_secs(1);
 /// Pause after a failed accept (mostly: out of file descriptors).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How often a full server asks idle clients for their places.
-const ASK_FOR_ROOM_EVERY: Duration = Duration::from_secs(1);
 /// How often certificates are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
@@ -64,6 +65,12 @@ pub trait Handler: Clone + Send + Sync + 'static {
 
     /// Whether clients are to go elsewhere after their next answer.
     fn is_draining(&self) -> bool;
+
+    /// Whether requests to this path are handled even beyond the connection limit.
+    fn is_health_path(&self, path: &str) -> bool;
+
+    /// When the server must give up sending this body. The body cannot enforce that while a stalled client keeps it from being polled.
+    fn deadline(body: &Self::Body) -> Option<tokio::time::Instant>;
 }
 
 impl Handler for Engine {
@@ -79,6 +86,14 @@ impl Handler for Engine {
 
     fn is_draining(&self) -> bool {
         Engine::is_draining(self)
+    }
+
+    fn is_health_path(&self, path: &str) -> bool {
+        Engine::is_health_path(self, path)
+    }
+
+    fn deadline(body: &Body) -> Option<tokio::time::Instant> {
+        body.deadline()
     }
 }
 
@@ -115,7 +130,7 @@ impl Server {
     /// Listens on an address and serves it with the engine. Must be called inside a Tokio runtime.
     pub fn bind(address: SocketAddr, engine: Engine) -> Result<Server, BindError> {
         let listener = listen(address)?;
-        let started = Self::start(listener, engine, Port::default(), MAX_CONNECTIONS);
+        let started = Self::start(listener, engine, Port::default(), ConnectionLimits::DEFAULT);
         started.map_err(|source| BindError::new(address, source))
     }
 
@@ -123,15 +138,15 @@ impl Server {
     pub fn from_listener(listener: std::net::TcpListener, engine: Engine) -> io::Result<Server> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
-        Self::start(listener, engine, Port::default(), MAX_CONNECTIONS)
+        Self::start(listener, engine, Port::default(), ConnectionLimits::DEFAULT)
     }
 
-    /// Serves a listener with whatever answers, for so many clients at a time.
+    /// Serves a listener with any handler.
     pub fn start<H: Handler>(
         listener: TcpListener,
         handler: H,
         port: Port,
-        max_connections: usize,
+        limits: ConnectionLimits,
     ) -> io::Result<Server> {
         let local_addr = listener.local_addr()?;
         let (stage, stages) = watch::channel(Stage::Serving);
@@ -142,14 +157,12 @@ impl Server {
             stage: stages,
             port: ports,
             crowd: crowd.subscribe(),
+            send_timeout: limits.send_timeout,
         };
-        let places = Places {
-            free: Arc::new(Semaphore::new(max_connections)),
-            crowd,
-        };
+        let limiter = ConnectionLimiter::new(limits, crowd);
         let listener = Arc::new(listener);
         let weak = Arc::downgrade(&listener);
-        let accepting = tokio::spawn(accept(listener, handler, signals, places));
+        let accepting = tokio::spawn(accept(listener, handler, signals, limiter));
         let renewing = tokio::spawn(renew_regularly(port.clone()));
         Ok(Server {
             local_addr,
@@ -265,30 +278,11 @@ async fn renew(port: &watch::Sender<Arc<Port>>) -> Result<(), TlsError> {
     Ok(())
 }
 
-/// Room for connections.
-struct Places {
-    free: Arc<Semaphore>,
-    crowd: watch::Sender<()>,
-}
-
-impl Places {
-    /// A place for one more. While there is none, whoever is idle is asked to go.
-    async fn take(&self) -> Option<OwnedSemaphorePermit> {
-        loop {
-            let place = self.free.clone().acquire_owned();
-            match tokio::time::timeout(ASK_FOR_ROOM_EVERY, place).await {
-                Ok(place) => return place.ok(),
-                Err(_) => self.crowd.send_replace(()),
-            }
-        }
-    }
-}
-
 async fn accept<H: Handler>(
     listener: Arc<TcpListener>,
     handler: H,
     mut signals: Signals,
-    places: Places,
+    mut limiter: ConnectionLimiter,
 ) {
     loop {
         let accepted = tokio::select! {
@@ -298,15 +292,10 @@ async fn accept<H: Handler>(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let mut stage = signals.stage.clone();
-                let place = tokio::select! {
-                    place = places.take() => place,
-                    _ = stage.changed() => None,
-                };
+                let admission = limiter.admit();
                 let (handler, signals) = (handler.clone(), signals.clone());
-                let serving = cores::serve(stream, move |stream| async move {
-                    serve(stream, peer, handler, signals).await;
-                    drop(place);
+                let serving = cores::serve(stream, move |stream| {
+                    admission.serve(stream, peer, handler, signals)
                 });
                 if let Err(error) = serving {
                     tracing::warn!(%error, "a client connection could not be served");

@@ -45,7 +45,7 @@ impl Receiving {
         (receiving, Incoming::Http1(upload))
     }
 
-    /// Ready when the reader got something, or the client has gone.
+    /// Ready when the reader got something, or the client has closed its side.
     pub(super) fn poll<S: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
         session: &mut Session<S>,
@@ -55,7 +55,7 @@ impl Receiving {
             Some(feed) if feed.is_wanted(cx) && !feed.is_abandoned() => {}
             _ => return watch(session, cx),
         }
-        if std::mem::take(&mut self.awaits_continue) {
+        if std::mem::take(&mut self.awaits_continue) && !session.is_read_closed {
             session.out.small().extend_from_slice(CONTINUE);
         }
         ready!(session.out.poll_write(&mut session.stream, cx))?;
@@ -148,20 +148,16 @@ impl Receiving {
     }
 }
 
-/// Reads ahead, which shows when a client goes away. Ready then alone.
+/// Reads ahead, to notice the end of the client's stream. Ready only then, and once.
 fn watch<S: AsyncRead + Unpin>(
     session: &mut Session<S>,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
-    while session.read.len() < MOST_AHEAD {
-        if ready!(http1::fill(
-            &mut session.stream,
-            &mut session.read,
-            http1::HEAD_ROOM,
-            cx
-        ))? == 0
-        {
-            return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
+    while !session.is_read_closed && session.read.len() < MOST_AHEAD {
+        let (stream, buffer) = (&mut session.stream, &mut session.read);
+        if ready!(http1::fill(stream, buffer, http1::HEAD_ROOM, cx))? == 0 {
+            session.is_read_closed = true;
+            return Poll::Ready(Ok(()));
         }
     }
     Poll::Pending

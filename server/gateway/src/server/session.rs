@@ -16,9 +16,11 @@ use tokio::time::{Instant, Sleep};
 use super::Handler;
 use super::activity::Activity;
 use super::connection::Client;
+use super::half_close::HalfCloseProbe;
 use super::receiving::Receiving;
 use super::settings::Port;
 use crate::http1::{self, Flaw, Out, RequestHead, Sending};
+use crate::memory_budget::Reservation;
 
 /// A head that takes longer is given up where the configuration names no limit. One that has not begun may take for ever.
 const HEAD_WITHIN: Duration = Duration::from_secs(75);
@@ -51,6 +53,26 @@ pub(super) struct Session<S> {
     timer: Option<Pin<Box<Sleep>>>,
     /// The client still sends a request that has its answer.
     is_cut: bool,
+    /// The client sends nothing more, but may still read.
+    pub(super) is_read_closed: bool,
+    /// For the head of the current request, if it is large.
+    head_memory: Reservation,
+}
+
+struct SendDeadlines {
+    /// The end of `write_timeout`.
+    write_deadline: Option<Instant>,
+    send_timeout: Duration,
+    /// The bytes written when the client last stopped reading, and when it must have read on.
+    stalled: Option<(usize, Instant)>,
+}
+
+impl SendDeadlines {
+    fn stall_deadline(&mut self, total_written: usize) -> Instant {
+        self.stalled.take_if(|it| it.0 != total_written);
+        let begin = || (total_written, Instant::now() + self.send_timeout);
+        self.stalled.get_or_insert_with(begin).1
+    }
 }
 
 impl<S> Session<S> {
@@ -82,6 +104,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             began: port.limits.head.map(|_| Instant::now()),
             timer: None,
             is_cut: false,
+            is_read_closed: false,
+            head_memory: Reservation::default(),
         }
     }
 
@@ -96,13 +120,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                     if flaw == Flaw::TooLarge {
                         client.record_oversized_head(&self.read);
                     }
-                    return self.refuse(flaw).await;
+                    let refusing = tokio::time::timeout(client.send_timeout, self.refuse(flaw));
+                    return refusing.await?;
                 }
             };
             let _busy = self.activity.begin();
             if !self.answer(client, head).await? {
                 return Ok(());
             }
+            self.head_memory = Reservation::default();
+            http1::release_if_large(&mut self.read);
         }
     }
 
@@ -134,6 +161,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 let head = self.read.split_to(end).freeze();
                 self.seen = 0;
                 return Poll::Ready(Ok(Some(http1::read_request(&head))));
+            }
+            if self.head_memory.grow_to(self.read.len()).is_err() {
+                return Poll::Ready(Ok(Some(Err(Flaw::Overloaded))));
             }
             if self.read.is_empty() && client.is_over() {
                 return Poll::Ready(Ok(None));
@@ -175,13 +205,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let (mut receiving, body) = Receiving::new(&head, request_until);
         let (method, version) = (head.parts.method.clone(), head.parts.version);
         let mut answering = pin!(client.answer(Request::from_parts(head.parts, body)));
+        let mut probe = HalfCloseProbe::default();
         let answer = poll_fn(|cx| {
             loop {
                 if let Poll::Ready(answer) = answering.as_mut().poll(cx) {
                     return Poll::Ready(io::Result::Ok(answer));
                 }
                 // The answer may wait for it.
-                ready!(receiving.poll(self, cx))?;
+                match receiving.poll(self, cx) {
+                    Poll::Pending if self.is_read_closed => ready!(probe.poll(self, cx))?,
+                    received => ready!(received)?,
+                }
             }
         });
         let answer = answer.await??;
@@ -190,31 +224,58 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let mut is_kept = head.is_kept && is_read && !client.is_ending();
         let (mut parts, body) = answer.into_parts();
         let (size, out) = (body.size_hint().exact(), self.out.small());
+        let start = out.len();
         let sizing = http1::write_answer(&mut parts, size, (&method, version), &mut is_kept, out);
+        if probe.sent > 0 {
+            out.drain(start..start + probe.sent);
+        }
         if answer_until.is_some_and(|until| Instant::now() >= until) {
             return Err(late(LATE_ANSWER));
         }
         let mut sending = Sending::new(body, sizing);
-        poll_fn(|cx| {
-            while sending
-                .poll(&mut self.out, &mut self.stream, cx)?
-                .is_pending()
-            {
-                if let Poll::Ready(gone_on) = receiving.poll(self, cx) {
-                    gone_on?;
-                } else if self.is_late(answer_until, cx) {
-                    return Poll::Ready(Err(late(LATE_ANSWER)));
-                } else {
-                    return Poll::Pending;
-                }
-            }
-            Poll::Ready(Ok(()))
-        })
-        .await?;
+        let mut deadlines = SendDeadlines {
+            write_deadline: answer_until,
+            send_timeout: client.send_timeout,
+            stalled: None,
+        };
+        poll_fn(|cx| self.poll_send::<H>(&mut sending, &mut receiving, &mut deadlines, cx)).await?;
         if is_kept {
             poll_fn(|cx| receiving.poll_skip(self, cx)).await?;
         }
         Ok(is_kept)
+    }
+
+    /// Sends a response, and meanwhile receives the rest of its request.
+    fn poll_send<H: Handler>(
+        &mut self,
+        sending: &mut Sending<H::Body>,
+        receiving: &mut Receiving,
+        deadlines: &mut SendDeadlines,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        while sending
+            .poll(&mut self.out, &mut self.stream, cx)?
+            .is_pending()
+        {
+            let was_open = !self.is_read_closed;
+            if receiving.poll(self, cx)?.is_ready() {
+                // A half-close follows its request at once. This client has left a stream, and may get no write for long.
+                if was_open && self.is_read_closed && !sending.is_blocked() {
+                    return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
+                }
+                continue;
+            }
+            let mut next = [deadlines.write_deadline, None, None];
+            if sending.is_blocked() {
+                next[1] = Some(deadlines.stall_deadline(self.out.total_written()));
+                next[2] = sending.body().and_then(H::deadline);
+            }
+            if self.is_late(next.into_iter().flatten().min(), cx) {
+                return Poll::Ready(Err(late("a response was not sent in time")));
+            }
+            return Poll::Pending;
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Says what is wrong, as Go's server does, and ends.

@@ -10,8 +10,8 @@ use super::tls::{Tls, TlsSettings};
 use crate::config::{as_krakend_reads, parse_duration};
 use crate::tls::{TlsError, is_true};
 
-/// hyper's own limit of a request's head, and the least that it takes.
-const MAX_HEAD_BYTES: usize = 8_192 + 4_096 * 100;
+/// Go's default limit of a request's head, and the least that hyper takes.
+const MAX_HEAD_BYTES: usize = (1 << 20) + 4_096;
 const LEAST_HEAD_BYTES: usize = 8_192;
 /// More than this is no head any more.
 const MOST_HEAD_BYTES: usize = 16 * 1024 * 1024;

@@ -264,3 +264,37 @@ async fn a_redirect_may_lead_out_of_tls() {
     assert_eq!(gateway.get("/x").await.json()["name"], "Ada");
     assert!(!plain.last().headers.contains_key("referer"));
 }
+
+#[tokio::test]
+async fn a_body_without_a_length_may_end_without_close_notify() {
+    use tokio::io::AsyncWriteExt as _;
+
+    let (certificate, key) = certify("127.0.0.1", &authority("any"), None);
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.unwrap().with_no_client_auth();
+    let config = builder.with_single_cert(vec![certificate.into()], key);
+    let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+    let serve = move |stream| {
+        let accepting = acceptor.accept(stream);
+        async move {
+            let mut stream = accepting.await.unwrap();
+            let head = crate::raw::read_head(&mut stream).await.unwrap();
+            let is_cut = head.contains("/cut");
+            let length = if is_cut { "Content-Length: 9\r\n" } else { "" };
+            let response = format!("HTTP/1.0 200 OK\r\n{length}\r\n{{}}");
+            stream.write_all(response.as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        }
+    };
+    let host = format!("https://{}", crate::raw::backend(serve).await);
+    let gateway = Gateway::unconfigured();
+    let document = serde_json::json!({
+        "version": 3, "host": [host], "timeout": "1m", "client_tls": {"allow_insecure_connections": true},
+        "endpoints": [{"endpoint": "/{path}", "backend": [{"url_pattern": "/{path}"}]}],
+    });
+    gateway.apply_document(&document.to_string());
+    assert_eq!(gateway.get("/whole").await.status, 200);
+    assert_eq!(gateway.get("/cut").await.status, 500);
+}

@@ -1,12 +1,14 @@
 //! The gateway through real sockets: small backends on one side, plain HTTP clients on the other.
 
 mod certificates;
+mod client_connections;
 #[path = "../collector/mod.rs"]
 #[allow(dead_code, reason = "each test reads a part of what a collector gets")]
 mod collector;
 mod crowded;
 mod documents;
 mod front;
+mod header_bytes;
 mod https;
 mod key_servers;
 mod limits;
@@ -16,10 +18,13 @@ mod peer;
 #[path = "../port/mod.rs"]
 mod port;
 mod rates;
+mod raw;
 mod refused;
+mod rejections;
 mod schemas;
 mod scripts;
 mod scripts_alike;
+mod shared_cache;
 mod shutdown;
 mod stale;
 mod statistics;

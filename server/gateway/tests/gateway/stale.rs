@@ -3,10 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty};
 use hyper::Request;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use krakend_gateway::Pool;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
 
+use crate::raw::{PATIENCE, read_head};
 use crate::support::*;
 
 /// Answers the first request of each connection and hangs up on the second. Counts all requests.
@@ -22,12 +26,12 @@ async fn forgetful_backend() -> (std::net::SocketAddr, Arc<AtomicUsize>) {
             let (mut stream, _) = listener.accept().await.unwrap();
             let counter = counter.clone();
             tokio::spawn(async move {
-                if read_head(&mut stream).await {
+                if read_head(&mut stream).await.is_some() {
                     counter.fetch_add(1, Ordering::SeqCst);
                     let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
                     stream.write_all(answer).await.unwrap();
                 }
-                if read_head(&mut stream).await {
+                if read_head(&mut stream).await.is_some() {
                     counter.fetch_add(1, Ordering::SeqCst);
                 }
             });
@@ -36,25 +40,13 @@ async fn forgetful_backend() -> (std::net::SocketAddr, Arc<AtomicUsize>) {
     (address, asked)
 }
 
-/// Reads up to the empty line; false when the connection ended before.
-async fn read_head(stream: &mut TcpStream) -> bool {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        match stream.read_u8().await {
-            Ok(byte) => head.push(byte),
-            Err(_) => return false,
-        }
-    }
-    true
-}
-
 fn endpoints(address: std::net::SocketAddr) -> String {
     let one = |method: &str| {
         format!(
             r#"{{"endpoint": "/x", "method": "{method}", "backend": [{{"url_pattern": "/", "host": ["{address}"]}}]}}"#
         )
     };
-    format!("{}, {}", one("GET"), one("POST"))
+    ["GET", "POST", "PUT", "DELETE"].map(one).join(",")
 }
 
 #[tokio::test]
@@ -73,12 +65,60 @@ async fn a_request_that_can_be_repeated_survives_a_stale_connection() {
 }
 
 #[tokio::test]
-async fn a_request_that_may_have_had_its_effect_is_not_repeated() {
+async fn a_safe_request_survives_a_pool_full_of_stale_connections() {
     let (address, asked) = forgetful_backend().await;
-    let gateway = Gateway::start(&Backend::start().await, &endpoints(address));
-    let client = client();
-    let answer = send(&client, Request::get(gateway.url("/x"))).await;
-    assert_eq!(answer.status, 200);
-    let answer = send(&client, Request::post(gateway.url("/x"))).await;
-    assert_eq!((answer.status, asked.load(Ordering::SeqCst)), (500, 2));
+    let backend = serde_json::json!({"url_pattern": "/", "host": [address.to_string()]});
+    let three = serde_json::json!({"endpoint": "/three", "backend": [backend, backend, backend]});
+    let all = format!("{}, {three}", endpoints(address));
+    let (gateway, client) = (Gateway::start(&Backend::start().await, &all), client());
+    for path in ["/three", "/x"] {
+        let response = send(&client, Request::get(gateway.url(path))).await;
+        assert_eq!(response.status, 200, "{path}");
+    }
+    assert!(asked.load(Ordering::SeqCst) > 6);
+}
+
+#[tokio::test]
+async fn a_request_that_may_have_had_its_effect_is_not_repeated() {
+    for method in ["POST", "PUT", "DELETE"] {
+        let (address, asked) = forgetful_backend().await;
+        let gateway = Gateway::start(&Backend::start().await, &endpoints(address));
+        let client = client();
+        let response = send(&client, Request::get(gateway.url("/x"))).await;
+        assert_eq!(response.status, 200);
+        let request = Request::builder().method(method).uri(gateway.url("/x"));
+        let status = send(&client, request).await.status;
+        assert_eq!((status, asked.load(Ordering::SeqCst)), (500, 2), "{method}");
+    }
+}
+
+#[tokio::test]
+async fn a_surplus_response_that_the_runtime_has_not_seen_yet_goes_to_nobody() {
+    use std::io::Write as _;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let pool = Pool::local(PATIENCE, PATIENCE);
+    let response = |body: &str| format!("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\n{body}");
+    let get = async || {
+        let request = Request::get(&url).body(Empty::<Bytes>::new()).unwrap();
+        let body = pool.request(request).await.unwrap().into_body();
+        body.collect().await.unwrap().to_bytes()
+    };
+    let respond = async |body| {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        read_head(&mut stream).await;
+        stream.write_all(response(body).as_bytes()).await.unwrap();
+        stream.into_std().unwrap()
+    };
+    let (_, mut first) = tokio::join!(get(), respond("alice"));
+    // Blocking, like a long computation on this core.
+    first.write_all(response("extra").as_bytes()).unwrap();
+    std::thread::sleep(std::time::Duration::from_millis(20));
+    let respond_and_wait = async {
+        let _open = respond("bob's").await;
+        std::future::pending().await
+    };
+    let body = tokio::select! { body = get() => body, never = respond_and_wait => never };
+    assert_eq!(body, "bob's");
 }

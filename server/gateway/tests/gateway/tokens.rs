@@ -48,7 +48,7 @@ pub fn endpoint(path: &str, url_pattern: &str, validator: &Value) -> String {
 }
 
 /// Keys in a file that lives as long as the test.
-fn key_file() -> tempfile::NamedTempFile {
+pub fn key_file() -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), keys(&["k"])).unwrap();
     file

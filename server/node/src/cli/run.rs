@@ -16,7 +16,7 @@ use crate::listen::address_of;
 use crate::local_config::{LocalFile, naming};
 use crate::log::{self, LogFormat};
 use crate::node::{Signals, shutdown_delay};
-use crate::runtime::{self, ApplyError, Moves, Overrides, RuntimeOptions};
+use crate::runtime::{self, ApplyError, LimitSettings, Moves, Overrides, RuntimeOptions};
 use crate::settings::{GatewayChoice, Partial};
 
 const GRACE: Duration = Duration::from_secs(30);
@@ -50,6 +50,8 @@ pub struct Arguments {
         default_value_t = 0
     )]
     shutdown_delay_s: u64,
+    #[command(flatten)]
+    limits: LimitSettings,
 }
 
 /// One gateway from a file, until a signal ends it.
@@ -117,6 +119,10 @@ async fn join_fleet(arguments: Arguments) -> ExitCode {
         gateway: Some(arguments.gateway),
         krakend_bin: arguments.krakend_bin,
         shutdown_delay_s: Some(arguments.shutdown_delay_s).filter(|it| *it > 0),
+        max_connections: arguments.limits.max_connections,
+        max_body_bytes: arguments.limits.max_body_bytes,
+        max_buffer_bytes: arguments.limits.max_buffer_bytes,
+        send_timeout_s: arguments.limits.send_timeout_s,
         log_level: (arguments.debug > 0).then(|| "debug".into()),
         ..Partial::default()
     };
@@ -171,6 +177,7 @@ async fn serve(
     options.krakend_path.clone_from(&arguments.krakend_bin);
     options.revocations = Some(path.with_added_extension("revoked-tokens"));
     options.drain_timeout = GRACE;
+    options.connection_limits = arguments.limits.install();
     options.overrides = overrides;
     options.queues_until_configured = true;
     options.moves = match port {

@@ -10,6 +10,7 @@ mod contract;
 mod embedded;
 mod host;
 mod krakend;
+mod limits;
 mod needs;
 mod options;
 mod overrides;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 pub use contract::{Applied, ApplyError, EngineKind, Refusal, Runtime, RuntimeKind};
 pub(crate) use krakend::Binary;
 pub use krakend::Compared;
+pub use limits::LimitSettings;
 pub use options::{Moves, RuntimeChoice, RuntimeOptions, StartError};
 pub use overrides::{OverrideError, Overrides};
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use krakend_gateway::ConnectionLimits;
 use thiserror::Error;
 
 use super::{EngineKind, Overrides};
@@ -66,8 +67,8 @@ pub struct RuntimeOptions {
     pub krakend_health_timeout: Duration,
     /// How long requests under the old configuration may run after a switch.
     pub drain_timeout: Duration,
-    /// Connections held open at once; more wait in the kernel's queue.
-    pub max_connections: usize,
+    /// Of the public port.
+    pub connection_limits: ConnectionLimits,
     /// Whether connections wait in the kernel's queue for the first configuration, instead of getting 503.
     pub queues_until_configured: bool,
 }
@@ -89,7 +90,7 @@ impl RuntimeOptions {
             krakend_stop_timeout: Duration::from_secs(10),
             krakend_health_timeout: Duration::from_secs(15),
             drain_timeout: Duration::from_secs(30),
-            max_connections: 10_000,
+            connection_limits: ConnectionLimits::DEFAULT,
             queues_until_configured: false,
         }
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use krakend_gateway::{BindError, Handler, Port, Server, TlsError, listen};
+use krakend_gateway::{BindError, ConnectionLimits, Handler, Port, Server, TlsError, listen};
 use serde_json::{Map, Value};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedMutexGuard;
@@ -19,7 +19,7 @@ use crate::listen::address_of;
 pub(super) struct PublicPort<H> {
     handler: H,
     moves: Moves,
-    max_connections: usize,
+    limits: ConnectionLimits,
     /// How long requests may run on an address that is given up.
     drain_timeout: Duration,
     serving: Mutex<Serving>,
@@ -53,7 +53,7 @@ impl<H: Handler> PublicPort<H> {
             source,
         };
         let listener = listen(options.listen).map_err(|error| failed(source_of(error)))?;
-        let connections = options.max_connections;
+        let limits = options.connection_limits;
         let mut serving = Serving {
             address: listener.local_addr().map_err(failed)?,
             queueing: Some(listener),
@@ -63,13 +63,13 @@ impl<H: Handler> PublicPort<H> {
             .queueing
             .take_if(|_| !options.queues_until_configured)
         {
-            let server = Server::start(listener, handler.clone(), Port::default(), connections);
+            let server = Server::start(listener, handler.clone(), Port::default(), limits);
             serving.server = Some(server.map_err(failed)?);
         }
         Ok(Self {
             handler,
             moves: options.moves,
-            max_connections: connections,
+            limits,
             drain_timeout: options.drain_timeout,
             serving: Mutex::new(serving),
             leaving: TaskTracker::new(),
@@ -156,7 +156,7 @@ impl<H: Handler> PublicPort<H> {
             return;
         };
         let handler = self.handler.clone();
-        let server = match Server::start(listener, handler, ready.port, self.max_connections) {
+        let server = match Server::start(listener, handler, ready.port, self.limits) {
             Ok(server) => server,
             Err(error) => {
                 tracing::error!(target: "gateway", %error, "the gateway stays at {}", serving.address);

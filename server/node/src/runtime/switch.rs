@@ -88,6 +88,21 @@ impl Handler for Switch {
     fn is_draining(&self) -> bool {
         self.engine.is_draining()
     }
+
+    fn is_health_path(&self, path: &str) -> bool {
+        match self.position() {
+            EngineKind::Embedded => self.engine.is_health_path(path),
+            EngineKind::Krakend => self.door.is_health_path(path),
+        }
+    }
+
+    /// KrakenD enforces its endpoints' timeouts itself.
+    fn deadline(body: &Self::Body) -> Option<tokio::time::Instant> {
+        match body {
+            Either::Left(body) => body.deadline(),
+            Either::Right(_) => None,
+        }
+    }
 }
 
 /// Both engines take a request in, and keep its configuration for it, before they first wait for anything.

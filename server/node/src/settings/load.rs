@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 
 use super::{GatewayChoice, Partial, Settings, labels, variables};
 use crate::log::LogFormat;
+use crate::runtime::LimitSettings;
 
 const SOURCES: Sources = Sources {
     program: "krakend-node",
@@ -89,6 +90,10 @@ impl Partial {
             agent_check: self.agent_check.or(other.agent_check),
             sample_period_s: self.sample_period_s.or(other.sample_period_s),
             shutdown_grace_s: self.shutdown_grace_s.or(other.shutdown_grace_s),
+            max_connections: self.max_connections.or(other.max_connections),
+            max_body_bytes: self.max_body_bytes.or(other.max_body_bytes),
+            max_buffer_bytes: self.max_buffer_bytes.or(other.max_buffer_bytes),
+            send_timeout_s: self.send_timeout_s.or(other.send_timeout_s),
             retry_max_s: self.retry_max_s.or(other.retry_max_s),
             log_format: self.log_format.or(other.log_format),
             log_level: self.log_level.or(other.log_level),
@@ -149,6 +154,12 @@ impl Partial {
             agent_check: self.agent_check,
             sample_period: Duration::from_secs(period),
             shutdown_grace: Duration::from_secs(self.shutdown_grace_s.unwrap_or(30)),
+            limits: LimitSettings {
+                max_connections: self.max_connections,
+                max_body_bytes: self.max_body_bytes,
+                max_buffer_bytes: self.max_buffer_bytes,
+                send_timeout_s: self.send_timeout_s,
+            },
             retry_max: Duration::from_secs(self.retry_max_s.unwrap_or(5).max(1)),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             log_level: found.take(level),

@@ -8,6 +8,7 @@ mod variables;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use crate::log::LogFormat;
-use crate::runtime::RuntimeChoice;
+use crate::runtime::{LimitSettings, RuntimeChoice};
 
 pub use krakend_settings::{SettingsError, WrongSettings};
 
@@ -125,6 +126,18 @@ pub struct Partial {
     /// Seconds that open requests have when the node stops [default: 30]
     #[arg(long, value_name = "SECONDS")]
     pub shutdown_grace_s: Option<u64>,
+    /// Client connections that are served at once; further clients get 503 [default: 10000]
+    #[arg(long, value_name = "NUMBER")]
+    pub max_connections: Option<NonZeroUsize>,
+    /// Largest request or response body that the embedded gateway buffers [default: 67108864]
+    #[arg(long, value_name = "BYTES")]
+    pub max_body_bytes: Option<NonZeroUsize>,
+    /// Memory for the buffers of all requests; beyond it they get 503 [default: 536870912, at most a third of a container's memory]
+    #[arg(long, value_name = "BYTES")]
+    pub max_buffer_bytes: Option<NonZeroUsize>,
+    /// Seconds for which a client may read nothing of its response [default: 60]
+    #[arg(long, value_name = "SECONDS")]
+    pub send_timeout_s: Option<NonZeroU32>,
     /// Longest pause between two attempts to join, in seconds [default: 5]
     #[arg(long, value_name = "SECONDS")]
     pub retry_max_s: Option<u64>,
@@ -167,6 +180,7 @@ pub struct Settings {
     pub sample_period: Duration,
     pub shutdown_delay: Duration,
     pub shutdown_grace: Duration,
+    pub limits: LimitSettings,
     pub retry_max: Duration,
     pub log_format: LogFormat,
     pub log_level: String,

@@ -3,126 +3,136 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, Method, Response, StatusCode, header};
+use bytes::Bytes;
+use http::{HeaderMap, Response, StatusCode, header};
+use hyper::body::Body as _;
 
 use super::redirect::Hop;
 use super::{AnswerBody, CallError, HttpClient, Listener, is_packed};
+use crate::body_buffer::BodyBuffer;
 use crate::engine::body::ClientBody;
-use crate::layers::qos_http_cache::{Freshness, HttpCache, Kept, directive};
+use crate::layers::qos_http_cache::{
+    BackendCache, CachedResponse, Freshness, HttpCache, has_directive,
+};
 
 impl HttpClient {
-    /// As [`HttpClient::send`], unless the answer is there already.
+    /// As [`HttpClient::send`], unless the cache has the response.
     pub(super) async fn send_cached(
         &self,
-        cache: &Arc<HttpCache>,
+        cache: &BackendCache,
         hop: &mut Hop,
         body: ClientBody,
     ) -> Result<Response<AnswerBody>, CallError> {
         let Some(key) = HttpCache::key(&hop.method, &hop.uri, &hop.headers) else {
-            return self.send(hop, body).await;
-        };
-        let Some(known) = cache.get(&key, &hop.headers) else {
-            if directive(&hop.headers, "only-if-cached").is_some() {
-                let mut response = Response::new(AnswerBody::Kept(None));
-                *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
-                return Ok(response);
-            }
             let response = self.send(hop, body).await?;
-            return Ok(keep(cache, key, &hop.headers, response));
+            if !hop.method.is_safe() && response.status().as_u16() < 400 {
+                cache.store.invalidate(&hop.uri);
+            }
+            return Ok(response);
         };
         let now = SystemTime::now();
-        let asked = hop.headers.clone();
-        match known.freshness(&asked, now) {
-            Freshness::Fresh => return Ok(answer(&known)),
-            Freshness::Stale => known.ask_whether_changed(&mut hop.headers),
-            Freshness::Unwanted => {}
+        let cached = cache.store.get(&key, &hop.headers);
+        let cached = cached.map(|it| (it.freshness(&hop.headers, now), it));
+        let stale = match cached {
+            Some((Freshness::Fresh, it)) => return Ok(from_cache(&it, it.headers_at(now))),
+            Some((Freshness::Stale, it)) => Some(it),
+            Some((Freshness::Unwanted, _)) | None => None,
+        };
+        if has_directive(&hop.headers, "only-if-cached") {
+            let mut response = Response::new(AnswerBody::Kept(None));
+            *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
+            return Ok(response);
         }
+        let Some(stale) = stale else {
+            let response = self.send(hop, body).await?;
+            return Ok(store(cache, key, &hop.headers, response));
+        };
+        let unconditional = hop.headers.clone();
+        stale.add_validators(&mut hop.headers);
         let sent = self.send(hop, body).await;
-        hop.headers = asked;
-        let is_get = hop.method == Method::GET;
-        match sent {
-            Ok(response) if is_get && response.status() == StatusCode::NOT_MODIFIED => {
-                let known = Arc::new(known.renewed(response.headers()));
-                cache.keep(key, known.clone());
-                Ok(answer(&known))
-            }
-            Ok(response) if !response.status().is_server_error() => {
-                Ok(keep(cache, key, &hop.headers, response))
-            }
-            _ if is_get && known.is_for_errors(&hop.headers, now) => Ok(answer(&known)),
-            Ok(response) => Ok(keep(cache, key, &hop.headers, response)),
-            Err(error) => {
-                cache.forget(&key);
-                Err(error)
-            }
+        hop.headers = unconditional;
+        let has_failed = !sent.as_ref().is_ok_and(|it| !it.status().is_server_error());
+        if has_failed && stale.is_usable_on_error(&hop.headers, now) {
+            return Ok(from_cache(&stale, stale.headers_at(now)));
         }
+        let mut response = sent?;
+        if response.status() == StatusCode::NOT_MODIFIED {
+            // It is judged like a new response: the 304 may set a cookie, or make it private.
+            response = from_cache(&stale, stale.validated_headers(response.headers()));
+        }
+        Ok(store(cache, key, &hop.headers, response))
     }
 }
 
-fn answer(known: &Kept) -> Response<AnswerBody> {
-    let body = Some(known.body.clone()).filter(|body| !body.is_empty());
+fn from_cache(cached: &CachedResponse, headers: HeaderMap) -> Response<AnswerBody> {
+    let body = Some(cached.body.clone()).filter(|body| !body.is_empty());
     let mut response = Response::new(AnswerBody::Kept(body));
-    *response.status_mut() = known.status;
-    *response.headers_mut() = known.headers.clone();
+    *response.status_mut() = cached.status;
+    *response.headers_mut() = headers;
     response
 }
 
-/// Keeps an answer once all of it has passed by.
-fn keep(
-    cache: &Arc<HttpCache>,
+/// Stores a response once all of it has passed by, if it may be stored.
+fn store(
+    cache: &BackendCache,
     key: String,
     request: &HeaderMap,
     response: Response<AnswerBody>,
 ) -> Response<AnswerBody> {
     let (mut parts, mut body) = response.into_parts();
-    // It is kept unpacked, for everybody.
+    // It is stored decompressed, so that every client can get it.
     if is_packed(&parts.headers) {
         parts.headers.remove(header::CONTENT_ENCODING);
         parts.headers.remove(header::CONTENT_LENGTH);
         body = body.unpacked();
     }
-    let Some(kept) = Kept::new(request, parts.status, &parts.headers) else {
-        cache.forget(&key);
+    if !CachedResponse::is_storable(request, parts.status, &parts.headers, cache.credentials) {
+        cache.store.remove(&key);
         return Response::from_parts(parts, body);
-    };
-    let recorder = Recorder {
-        cache: cache.clone(),
-        place: Some((key, kept)),
-        body: BytesMut::new(),
+    }
+    let mut entry = CachedResponse::new(request, parts.status, &parts.headers, cache.credentials);
+    if let AnswerBody::Kept(Some(validated)) = &body {
+        entry.body = validated.clone();
+    }
+    if !entry.body.is_empty() || body.is_end_stream() {
+        cache.store.insert(key, Arc::new(entry));
+        return Response::from_parts(parts, body);
+    }
+    let recorder = BodyRecorder {
+        cache: cache.store.clone(),
+        pending: Some((key, entry, BodyBuffer::default())),
     };
     Response::from_parts(parts, body.heard(Box::new(recorder)))
 }
 
-/// Gathers a body for the cache.
-struct Recorder {
+/// Copies a body for the cache while it streams.
+struct BodyRecorder {
     cache: Arc<HttpCache>,
-    /// `None` once it is kept, or too large to be.
-    place: Option<(String, Kept)>,
-    body: BytesMut,
+    /// `None` once it is stored, or too large to be.
+    pending: Option<(String, CachedResponse, BodyBuffer)>,
 }
 
-impl Listener for Recorder {
+impl Listener for BodyRecorder {
     fn add(&mut self, data: &Bytes) {
-        if !self.cache.has_room(self.body.len() + data.len()) {
-            self.place = None;
-            self.body = BytesMut::new();
-        }
-        if self.place.is_some() {
-            self.body.extend_from_slice(data);
+        if let Some((_, _, body)) = &mut self.pending
+            && (!self.cache.has_room(body.as_slice().len() + data.len())
+                || body.push(data).is_err())
+        {
+            self.pending = None;
         }
     }
 
     fn end(&mut self, is_whole: bool) {
-        if let Some((key, mut kept)) = self.place.take().filter(|_| is_whole) {
-            kept.body = std::mem::take(&mut self.body).freeze();
-            self.cache.keep(key, Arc::new(kept));
+        if let Some((key, mut entry, body)) = self.pending.take().filter(|_| is_whole) {
+            // The copy has no spare capacity, and counts against the cache instead of the budget.
+            entry.body = Bytes::copy_from_slice(body.as_slice());
+            self.cache.insert(key, Arc::new(entry));
         }
     }
 }
 
-impl std::fmt::Debug for Recorder {
+impl std::fmt::Debug for BodyRecorder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Recorder").finish_non_exhaustive()
+        f.debug_struct("BodyRecorder").finish_non_exhaustive()
     }
 }

@@ -1,6 +1,7 @@
 //! New connections to backends: directly or through a proxy, with TLS or without.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,6 +17,7 @@ use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
@@ -165,6 +167,20 @@ pub enum Stream {
     Tls(Box<TokioIo<TlsStream<TokioIo<Stream>>>>),
     /// To a proxy, which is told the whole address with each request.
     Proxied(Box<Stream>),
+}
+
+impl Stream {
+    /// Whether the kernel has neither data nor a close for it. Reading would only ask Tokio, which learns of both between tasks.
+    pub fn is_silent(&self) -> bool {
+        match self {
+            Stream::Tcp(io) => {
+                let peeked = SockRef::from(io.inner()).peek(&mut [MaybeUninit::uninit()]);
+                peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+            }
+            Stream::Tls(io) => io.inner().get_ref().0.inner().is_silent(),
+            Stream::Proxied(stream) => stream.is_silent(),
+        }
+    }
 }
 
 impl Connection for Stream {

@@ -196,6 +196,15 @@ impl<B: Sent> Line<B> {
             .is_pending()
     }
 
+    /// As [`Stream::is_silent`].
+    pub fn is_silent(&self) -> bool {
+        self.stream.inner().is_silent()
+    }
+
+    pub fn release_large_buffer(&mut self) {
+        http1::release_if_large(&mut self.read);
+    }
+
     /// Waits at home for the next request.
     fn go_home(self: Box<Self>) {
         if let Some(home) = self.home.upgrade() {
@@ -270,14 +279,17 @@ impl<B: Sent> Answering<B> {
             if let Some(piece) = self.length.take(&mut line.read)? {
                 return Poll::Ready(Ok(Some(piece)));
             }
-            if !self.length.is_over()
-                && ready!(http1::fill(
-                    &mut line.stream,
-                    &mut line.read,
-                    self.length.room(),
-                    cx
-                ))? == 0
-            {
+            if self.length.is_over() {
+                continue;
+            }
+            let room = self.length.room();
+            let is_closed = match ready!(http1::fill(&mut line.stream, &mut line.read, room, cx)) {
+                Ok(read) => read == 0,
+                // TLS without `close_notify`, which Go accepts as the end of a body without a length.
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => true,
+                Err(error) => return Poll::Ready(Err(error)),
+            };
+            if is_closed {
                 if self.length != Length::ToEnd {
                     return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
                 }

@@ -22,6 +22,9 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// How often waiting connections are looked at: the other end may have closed them.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// A connection that was idle for less is reused without a system call. A backend's close can be under way for as long anyway.
+const RECENTLY_USED: Duration = Duration::from_millis(1);
+
 /// A body that can be sent.
 pub trait Sent: Body<Data = Bytes, Error: Into<Failure>> + Unpin + Send + 'static {}
 
@@ -177,9 +180,8 @@ impl<B: Sent> Shard<B> {
         drop(lines);
     }
 
-    fn is_too_old(&self, line: &Waiting<B>) -> bool {
-        self.longest
-            .is_some_and(|longest| line.since.elapsed() >= longest)
+    fn is_too_old(&self, idle: Duration) -> bool {
+        self.longest.is_some_and(|longest| idle >= longest)
     }
 
     /// The connection that was used last, if it is still good.
@@ -187,7 +189,11 @@ impl<B: Sent> Shard<B> {
         loop {
             let same = &mut self.lock()[usize::from(address.is_secure)];
             let mut newest = same.get_mut(address.authority.as_str())?.pop()?;
-            if !self.is_too_old(&newest) && newest.line.is_open() {
+            let idle = newest.since.elapsed();
+            if !self.is_too_old(idle)
+                && newest.line.is_open()
+                && (idle < RECENTLY_USED || newest.line.is_silent())
+            {
                 return Some(newest.line);
             }
         }
@@ -228,7 +234,10 @@ impl<B: Sent> Shard<B> {
         let mut lines = self.lock();
         for kind in &mut *lines {
             kind.retain(|_, same| {
-                same.retain_mut(|it| !self.is_too_old(it) && it.line.is_open());
+                same.retain_mut(|it| {
+                    it.line.release_large_buffer();
+                    !self.is_too_old(it.since.elapsed()) && it.line.is_open()
+                });
                 !same.is_empty()
             });
         }

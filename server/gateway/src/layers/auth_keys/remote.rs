@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::set::KeySet;
 use crate::config::{ClientTls, Transport};
 use crate::engine::{ClientBody, GATEWAY_VERSION, HttpClient, exchange};
+use crate::header_values;
 use crate::layers::NamedLog;
 use crate::layers::auth_renewed::Renewed;
 use crate::tls::Spoken;
@@ -143,8 +144,7 @@ async fn download(client: &HttpClient, uri: Uri, log: &NamedLog) -> Result<KeySe
     if !response.status().is_success() {
         return Err(format!("the answer is {}", response.status()));
     }
-    let kind = response.headers().get(CONTENT_TYPE);
-    let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let kind = header_values::first_text(response.headers(), CONTENT_TYPE);
     let known = ["application/json", "application/jwk-set+json"];
     if !known.iter().any(|known| kind.starts_with(known)) {
         return Err(format!("the answer is {kind:?}, not JSON"));

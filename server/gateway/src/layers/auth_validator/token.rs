@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 
 use super::denied::Denied;
 use super::json::object;
+use crate::header_values;
 use crate::layers::auth_keys::{Algorithm, decode};
 
 /// A token that nobody has verified yet.
@@ -68,11 +69,10 @@ pub fn of_client<'h>(
 }
 
 fn in_cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
-    let lines = headers.get_all(COOKIE).iter();
-    let pairs = lines.filter_map(|line| line.to_str().ok());
-    let mut pairs = pairs.flat_map(|line| line.split(';'));
+    let pairs = header_values::items(headers, COOKIE, b';');
+    let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok());
     let value = pairs.find_map(|pair| {
-        let (key, value) = pair.trim().split_once('=')?;
+        let (key, value) = pair.split_once('=')?;
         (key.trim() == name).then(|| value.trim())
     })?;
     Some(value.trim_matches('"'))

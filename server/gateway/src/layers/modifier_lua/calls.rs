@@ -3,19 +3,17 @@
 use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue, USER_AGENT};
 use http::{HeaderMap, Method, Uri};
-use http_body_util::{BodyExt as _, Limited};
 use mlua::{Lua, Table, UserData, UserDataMethods, Value};
 use tokio::time::timeout_at;
 
 use super::raise;
 use super::run::Run;
 use super::values::{Args, name, push, text, texts};
+use crate::body_buffer::read_body;
 use crate::engine::{AnswerBody, ClientBody, GATEWAY_VERSION, exchange};
 
 /// Far above what a script asks for one client.
 const MAX_CALLS: usize = 1_000;
-/// Largest answer that is read.
-const MAX_READ_BYTES: usize = 64 * 1024 * 1024;
 
 /// An answer that a script got.
 pub struct Called {
@@ -132,11 +130,10 @@ impl UserData for LuaAnswer {
             let (runtime, deadline) = (run.runtime.clone(), run.deadline);
             let called = called(lua, run, this.0)?;
             if let Some(body) = called.body.take() {
-                let body = Limited::new(body, MAX_READ_BYTES).collect();
-                let read = runtime.block_on(timeout_at(deadline, body));
+                let read = runtime.block_on(timeout_at(deadline, read_body(body)));
                 let read = read.map_err(|_| raise(lua, "timed out"))?;
                 let read = read.map_err(|error| raise(lua, &error.to_string()))?;
-                called.read = read.to_bytes();
+                called.read = read;
             }
             lua.create_string(&called.read)
         });

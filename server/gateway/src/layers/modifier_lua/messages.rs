@@ -2,7 +2,6 @@
 
 use http::header::{CONTENT_LENGTH, HOST};
 use http::{HeaderValue, Method, Uri};
-use http_body_util::{BodyExt as _, Limited};
 use mlua::{Lua, Table, UserData, UserDataMethods, Value};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -12,12 +11,10 @@ use super::raise;
 use super::run::{Reply, Run};
 use super::tree::Node;
 use super::values::{Args, name, number, push, text};
+use crate::body_buffer::read_body;
 use crate::engine::{Body, ClientBody, Params, Request, Visit, escape};
 use crate::json::Json;
 use crate::layers::{go_names, url_query};
-
-/// Largest answer that is read for a script.
-const MAX_READ_BYTES: usize = 64 * 1024 * 1024;
 
 struct LuaRequest;
 struct LuaResponse;
@@ -253,9 +250,8 @@ impl UserData for LuaResponse {
             let Some(body) = reply.body.take() else {
                 return string(lua, "");
             };
-            let read = runtime.block_on(Limited::new(body, MAX_READ_BYTES).collect());
-            let read = read.map_err(|error| raise(lua, &error.to_string()))?;
-            let bytes = read.to_bytes();
+            let read = runtime.block_on(read_body(body));
+            let bytes = read.map_err(|error| raise(lua, &error.to_string()))?;
             reply.body = Some(Body::full(bytes.clone()));
             string(lua, bytes)
         });

@@ -17,6 +17,7 @@ use super::instruments::{Instruments, Known};
 use super::options::{Options, Stage};
 use super::trace::Tracing;
 use crate::engine::{Body, NextResponder, Responder, Visit, decode};
+use crate::header_values;
 
 /// Who answered. An endpoint's own travels with its answer.
 #[derive(Clone)]
@@ -215,13 +216,13 @@ pub fn common(
     headers: &HeaderMap,
     size: Option<u64>,
 ) -> Vec<KeyValue> {
-    let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
+    let agent = headers.get(USER_AGENT).map(header_values::text);
     let agent = agent.filter(|agent| !agent.is_empty());
     let own = [
         Some(KeyValue::new("url.full", url)),
         Some(KeyValue::new(METHOD, method.to_string())),
         size.map(|size| KeyValue::new("http.request.body.size", size as i64)),
-        agent.map(|agent| KeyValue::new("user_agent.original", agent.to_owned())),
+        agent.map(|agent| KeyValue::new("user_agent.original", agent.into_owned())),
     ];
     own.into_iter().flatten().collect()
 }

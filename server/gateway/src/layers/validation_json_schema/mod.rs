@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use self::patterns::OriginalPatterns;
 use super::{Notes, Place};
 use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
+use crate::offload::with_json_tree;
 
 /// Upper bound on the errors in one response.
 const MAX_ERRORS: usize = 50;
@@ -22,7 +23,7 @@ const MAX_ERRORS: usize = 50;
 const SCHEMA_URI: &str = "json-schema:///endpoint.json";
 
 struct Validation {
-    schema: Schema,
+    schema: Arc<Schema>,
     next: NextProxy,
 }
 
@@ -40,7 +41,7 @@ pub fn check(schema: &Value, notes: &mut Notes) {
 }
 
 pub fn wrap(schema: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
-    let schema = compile(schema)?;
+    let schema = Arc::new(compile(schema)?);
     Ok(Arc::new(Validation { schema, next }))
 }
 
@@ -94,7 +95,11 @@ fn format_schema_error(error: &ValidationError<'_>) -> String {
 impl Validation {
     async fn run(&self, mut request: Request) -> Result<Answer, CallError> {
         let body = request.body.read(request.deadline).await?;
-        match self.schema.rejection(&body) {
+        let schema = self.schema.clone();
+        let checking = with_json_tree(body, move |body| schema.rejection(body));
+        let checked = tokio::time::timeout_at(request.deadline, checking).await;
+        let checked = checked.map_err(|_| CallError::Timeout)?;
+        match checked.map_err(CallError::from_request_budget)? {
             None => self.next.call(request).await,
             Some(message) => {
                 let refusal = Refusal::new(StatusCode::BAD_REQUEST, message);

@@ -73,6 +73,8 @@ async fn forward(
             // Without a body nothing is lost by asking again; whoever serves
             // now may be another gateway than a moment ago.
             (Some(again), Some(current)) if may_repeat(&again, &error) => {
+                // Each attempt uses up one dead connection of the pool.
+                retry = matches!(error, ExchangeError::Stale(_)).then(|| again.clone());
                 (parts, body, in_flight) = (again, Either::Right(Empty::new()), current);
             }
             _ => return failed(&mut exchange, &error),
@@ -80,9 +82,9 @@ async fn forward(
     }
 }
 
-/// Nothing was sent, or repeating is harmless (RFC 9110, 9.2.2).
+/// Nothing was sent, or the method changes nothing. As in Go, a PUT or DELETE that may have arrived is not repeated.
 fn may_repeat(parts: &Parts, error: &ExchangeError) -> bool {
-    error.is_unsent() || parts.method.is_idempotent()
+    error.is_unsent() || parts.method.is_safe()
 }
 
 fn to_upstream(mut parts: Parts, body: UpstreamBody, port: u16) -> Option<Request<UpstreamBody>> {

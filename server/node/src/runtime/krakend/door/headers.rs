@@ -11,16 +11,7 @@ const OLD_HOP_BY_HOP: [&str; 3] = ["keep-alive", "proxy-connection", "proxy-auth
 
 /// Takes away what RFC 9110 (7.6.1) does not let an intermediary pass on.
 pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = headers
-        .get_all(CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|list| list.split(','))
-        .filter_map(|name| name.trim().parse().ok())
-        .collect();
-    for name in named {
-        headers.remove(name);
-    }
+    krakend_gateway::remove_connection_options(headers);
     for name in &HOP_BY_HOP {
         headers.remove(name);
     }

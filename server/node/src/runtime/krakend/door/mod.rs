@@ -35,6 +35,10 @@ impl FrontDoor {
         forward::handle(&self.0, peer, request).await
     }
 
+    pub(crate) fn is_health_path(&self, path: &str) -> bool {
+        self.0.is_health(path)
+    }
+
     pub(crate) fn set_draining(&self, draining: bool) {
         self.0.set_draining(draining);
     }

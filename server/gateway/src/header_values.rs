@@ -1,0 +1,31 @@
+//! Reads header values, which are bytes: `HeaderValue::to_str` rejects a whole value for one letter beyond ASCII.
+
+use std::borrow::Cow;
+
+use http::header::{AsHeaderName, HeaderMap, HeaderValue};
+
+/// The value as text. Bytes that are not UTF-8 become U+FFFD.
+pub fn text(value: &HeaderValue) -> Cow<'_, str> {
+    String::from_utf8_lossy(value.as_bytes())
+}
+
+/// The first value of a header as [`text`]; empty if there is none.
+pub fn first_text(headers: &HeaderMap, name: impl AsHeaderName) -> Cow<'_, str> {
+    headers.get(name).map(text).unwrap_or_default()
+}
+
+/// The trimmed items of a list, over all lines of its header.
+pub fn items(
+    headers: &HeaderMap,
+    name: impl AsHeaderName,
+    separator: u8,
+) -> impl DoubleEndedIterator<Item = &[u8]> {
+    let lines = headers.get_all(name).into_iter();
+    let items = lines.flat_map(move |line| line.as_bytes().split(move |byte| *byte == separator));
+    items.map(<[u8]>::trim_ascii)
+}
+
+/// A copy that does not keep the whole head alive which the value was parsed from.
+pub fn detached(value: &HeaderValue) -> HeaderValue {
+    HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone())
+}

@@ -1,0 +1,203 @@
+//! Bounds the memory that all requests of the process buffer together: heads, bodies, and the trees that are parsed from them.
+//!
+//! A request that does not fit is rejected at once. Waiting for memory would let slow clients block all others.
+
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+
+/// Smaller buffers are bounded by the number of connections, so that ordinary requests share no counter.
+pub const UNCOUNTED_BYTES: usize = 16 * 1024;
+
+static BUDGET: Budget = Budget::new(BufferLimits::DEFAULT);
+
+/// The limits on buffered data. Streamed bodies have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BufferLimits {
+    /// For one request or response body.
+    pub max_body_bytes: usize,
+    /// For all requests together.
+    pub max_buffer_bytes: usize,
+}
+
+impl BufferLimits {
+    /// The limits of a process that installs no others.
+    pub const DEFAULT: Self = Self {
+        max_body_bytes: 64 << 20,
+        max_buffer_bytes: 512 << 20,
+    };
+
+    /// Applies these limits to every gateway of this process.
+    pub fn install(self) {
+        BUDGET.max_body_bytes.store(self.max_body_bytes, Relaxed);
+        BUDGET.max_bytes.store(self.max_buffer_bytes, Relaxed);
+    }
+}
+
+/// The bytes that are counted against `max_buffer_bytes` at the moment.
+pub fn buffered_bytes() -> usize {
+    BUDGET.used_bytes.load(Relaxed)
+}
+
+/// A setting that a single message exceeds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExceededLimit {
+    setting: &'static str,
+    bytes: usize,
+}
+
+impl fmt::Display for ExceededLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the gateway's {} is {}", self.setting, self.bytes)
+    }
+}
+
+/// Data cannot be buffered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BudgetError {
+    /// A retry would fail as well.
+    #[error("it is too large to process: {0}")]
+    TooLarge(ExceededLimit),
+    #[error("other requests use all of the gateway's max_buffer_bytes; retry later")]
+    Exhausted,
+}
+
+#[derive(Debug)]
+pub(crate) struct Budget {
+    max_body_bytes: AtomicUsize,
+    max_bytes: AtomicUsize,
+    used_bytes: AtomicUsize,
+}
+
+impl Budget {
+    pub const fn new(limits: BufferLimits) -> Self {
+        Self {
+            max_body_bytes: AtomicUsize::new(limits.max_body_bytes),
+            max_bytes: AtomicUsize::new(limits.max_buffer_bytes),
+            used_bytes: AtomicUsize::new(0),
+        }
+    }
+
+    pub fn reservation(&'static self) -> Reservation {
+        Reservation {
+            budget: self,
+            bytes: 0,
+        }
+    }
+}
+
+/// A part of the budget, which is returned on drop.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    budget: &'static Budget,
+    bytes: usize,
+}
+
+impl Default for Reservation {
+    fn default() -> Self {
+        BUDGET.reservation()
+    }
+}
+
+impl Reservation {
+    pub fn of(bytes: usize) -> Result<Self, BudgetError> {
+        let mut reservation = Self::default();
+        reservation.grow_to(bytes)?;
+        Ok(reservation)
+    }
+
+    /// Returns the largest size that a body may have, unless `bytes` exceeds it.
+    pub fn check_body_size(&self, bytes: usize) -> Result<usize, BudgetError> {
+        let body = within(bytes, "max_body_bytes", &self.budget.max_body_bytes)?;
+        let total = within(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
+        Ok(body.min(total))
+    }
+
+    pub fn grow_to(&mut self, bytes: usize) -> Result<(), BudgetError> {
+        if bytes <= self.bytes.max(UNCOUNTED_BYTES) {
+            return Ok(());
+        }
+        let max_bytes = within(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
+        let added = bytes - self.bytes;
+        let add = |used: usize| used.checked_add(added).filter(|sum| *sum <= max_bytes);
+        let updated = self.budget.used_bytes.fetch_update(Relaxed, Relaxed, add);
+        updated.map_err(|_| BudgetError::Exhausted)?;
+        self.bytes = bytes;
+        Ok(())
+    }
+
+    /// Keeps the reservation until the last slice of `data` is dropped.
+    pub fn attach(self, data: Bytes) -> Bytes {
+        if self.bytes == 0 {
+            return data;
+        }
+        Bytes::from_owner(CountedBytes {
+            data,
+            _reservation: self,
+        })
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.budget.used_bytes.fetch_sub(self.bytes, Relaxed);
+        }
+    }
+}
+
+/// Counts data that exists already, even beyond the limit: later requests are rejected until it has been sent.
+pub(crate) fn count(data: Bytes) -> Bytes {
+    let mut reservation = Reservation::default();
+    if data.len() > UNCOUNTED_BYTES {
+        reservation.bytes = data.len();
+        BUDGET.used_bytes.fetch_add(data.len(), Relaxed);
+    }
+    reservation.attach(data)
+}
+
+fn within(bytes: usize, setting: &'static str, limit: &AtomicUsize) -> Result<usize, BudgetError> {
+    let limit = limit.load(Relaxed);
+    if bytes <= limit {
+        return Ok(limit);
+    }
+    Err(BudgetError::TooLarge(ExceededLimit {
+        setting,
+        bytes: limit,
+    }))
+}
+
+struct CountedBytes {
+    data: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for CountedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_available_again_once_the_last_slice_of_its_data_is_dropped() {
+        static BUDGET: Budget = Budget::new(BufferLimits {
+            max_body_bytes: 100_000,
+            max_buffer_bytes: 100_000,
+        });
+        let (mut first, mut second) = (BUDGET.reservation(), BUDGET.reservation());
+        assert_eq!(first.grow_to(50_000), Ok(()));
+        assert_eq!(first.grow_to(100_000), Ok(()));
+        assert_eq!(second.grow_to(UNCOUNTED_BYTES), Ok(()));
+        let slice = first.attach("data".into()).slice(1..);
+        assert_eq!(second.grow_to(20_000), Err(BudgetError::Exhausted));
+        drop(slice);
+        assert_eq!(second.grow_to(100_000), Ok(()));
+        let error = second.grow_to(100_001).expect_err("it never fits");
+        assert!(error.to_string().ends_with("max_buffer_bytes is 100000"));
+    }
+}

@@ -1,0 +1,188 @@
+//! Limits the number of client connections. Beyond the limit, health checks are still served and other requests get 503.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{HeaderValue, RETRY_AFTER};
+use http::{Request, Response, StatusCode};
+use http_body_util::Either;
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::time::{Instant, timeout};
+
+use super::connection::{Signals, serve};
+use super::{Handler, Incoming};
+use crate::engine::{Body, render};
+use crate::statistics::{NO_ROUTE, Statistics};
+
+/// The time that idle connections get to make room for a new one.
+const PERMIT_TIMEOUT: Duration = Duration::from_millis(100);
+/// For the whole life of a connection beyond the limit.
+const EXCESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Closing idle connections wakes all of them.
+const CLOSE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const MESSAGE: &str = "the gateway has reached its max_connections; retry later";
+
+/// The limits of a server that no configuration sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConnectionLimits {
+    /// Client connections that are served at once.
+    pub max_connections: usize,
+    /// For how long a client may take nothing of its response.
+    pub send_timeout: Duration,
+}
+
+impl ConnectionLimits {
+    /// The limits of a server that is given no others.
+    pub const DEFAULT: Self = Self {
+        max_connections: 10_000,
+        send_timeout: Duration::from_secs(60),
+    };
+
+    /// The connections beyond the limit that may wait for their rejection.
+    pub fn max_excess_connections(&self) -> usize {
+        (self.max_connections / 8).clamp(16, 1_024)
+    }
+}
+
+pub(super) struct ConnectionLimiter {
+    limits: ConnectionLimits,
+    permits: Arc<Semaphore>,
+    close_idle: watch::Sender<()>,
+    /// Dropping a sender closes its connection. The oldest makes room, so that silent clients cannot lock health checks out.
+    excess: VecDeque<oneshot::Sender<()>>,
+    next_close_idle: Instant,
+    next_warning: Instant,
+}
+
+/// The limiter's decision about one connection.
+pub(super) enum Admission {
+    Admitted(OwnedSemaphorePermit),
+    Excess {
+        permits: Arc<Semaphore>,
+        evicted: oneshot::Receiver<()>,
+    },
+}
+
+impl ConnectionLimiter {
+    pub fn new(limits: ConnectionLimits, close_idle: watch::Sender<()>) -> Self {
+        let permits = limits.max_connections.min(Semaphore::MAX_PERMITS);
+        Self {
+            limits,
+            permits: Arc::new(Semaphore::new(permits)),
+            close_idle,
+            excess: VecDeque::new(),
+            next_close_idle: Instant::now(),
+            next_warning: Instant::now(),
+        }
+    }
+
+    pub fn admit(&mut self) -> Admission {
+        if let Ok(permit) = self.permits.clone().try_acquire_owned() {
+            return Admission::Admitted(permit);
+        }
+        let now = Instant::now();
+        if now >= self.next_close_idle {
+            self.next_close_idle = now + CLOSE_IDLE_INTERVAL;
+            self.close_idle.send_replace(());
+        }
+        if now >= self.next_warning {
+            self.next_warning = now + WARNING_INTERVAL;
+            tracing::warn!(
+                "max_connections ({}) is reached: idle connections are closed, and further clients get 503",
+                self.limits.max_connections
+            );
+        }
+        if self.excess.len() >= self.limits.max_excess_connections() {
+            self.excess.pop_front();
+        }
+        let (eviction, evicted) = oneshot::channel();
+        self.excess.push_back(eviction);
+        Admission::Excess {
+            permits: self.permits.clone(),
+            evicted,
+        }
+    }
+}
+
+impl Admission {
+    pub async fn serve<H: Handler>(
+        self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        handler: H,
+        signals: Signals,
+    ) {
+        let _permit = match self {
+            Self::Admitted(permit) => permit,
+            Self::Excess {
+                permits,
+                mut evicted,
+            } => {
+                let (permit, is_evicted) = tokio::select! {
+                    permit = timeout(PERMIT_TIMEOUT, permits.acquire_owned()) => (permit.ok(), false),
+                    _ = &mut evicted => (None, true),
+                };
+                let Some(Ok(permit)) = permit else {
+                    let rejecting = Box::pin(serve(stream, peer, Overloaded(handler), signals));
+                    // A request that has arrived is still responded to, which takes no waiting.
+                    return tokio::select! {
+                        biased;
+                        _ = timeout(EXCESS_TIMEOUT, rejecting) => {}
+                        () = wait_for_eviction(evicted, is_evicted) => {}
+                    };
+                };
+                permit
+            }
+        };
+        serve(stream, peer, handler, signals).await;
+    }
+}
+
+async fn wait_for_eviction(evicted: oneshot::Receiver<()>, is_evicted: bool) {
+    if !is_evicted {
+        let _ = evicted.await;
+    }
+    // Tokio learns only between tasks that a new socket is readable.
+    tokio::task::yield_now().await;
+}
+
+/// Handles the one request of a connection beyond the limit.
+#[derive(Clone)]
+struct Overloaded<H>(H);
+
+impl<H: Handler> Handler for Overloaded<H> {
+    type Body = Either<H::Body, Body>;
+
+    async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<Self::Body> {
+        if self.is_health_path(request.uri().path()) {
+            return self.0.handle(request, peer).await.map(Either::Left);
+        }
+        let (status, method) = (StatusCode::SERVICE_UNAVAILABLE, request.method().as_str());
+        let statistics = self.statistics();
+        statistics.record_request(NO_ROUTE, method, status.as_u16(), Duration::ZERO, 0);
+        let mut response = render::refusal(status, MESSAGE);
+        let headers = response.headers_mut();
+        headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        response.map(Either::Right)
+    }
+
+    fn statistics(&self) -> &Arc<Statistics> {
+        self.0.statistics()
+    }
+
+    fn is_draining(&self) -> bool {
+        true
+    }
+
+    fn is_health_path(&self, path: &str) -> bool {
+        self.0.is_health_path(path)
+    }
+
+    fn deadline(_: &Self::Body) -> Option<Instant> {
+        None
+    }
+}

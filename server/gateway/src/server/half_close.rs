@@ -1,0 +1,46 @@
+//! Tells a client that has gone from one that has only closed its sending side, as `nc -N` does, and still awaits its response.
+//!
+//! Both look like the end of the stream. So the bytes that every response begins with are sent ahead, one at a time: a closed
+//! socket replies with a reset, which fails the next write.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::AsyncWrite;
+use tokio::time::Instant;
+
+use super::session::Session;
+
+const PREFIX: &[u8; 7] = b"HTTP/1.";
+/// The pause after each byte. They grow, because the round trip is unknown.
+const PAUSES_MS: [u64; 7] = [2, 10, 50, 250, 1_000, 5_000, 0];
+
+#[derive(Default)]
+pub(super) struct HalfCloseProbe {
+    /// The bytes of the response that have been sent ahead.
+    pub sent: usize,
+    next_write: Option<Instant>,
+}
+
+impl HalfCloseProbe {
+    /// Ready only with the error that shows that the client has gone.
+    pub fn poll<S: AsyncWrite + Unpin>(
+        &mut self,
+        session: &mut Session<S>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            ready!(session.out.poll_write(&mut session.stream, cx))?;
+            ready!(Pin::new(&mut session.stream).poll_flush(cx))?;
+            let is_due = self.next_write.is_none() || session.is_late(self.next_write, cx);
+            let Some(&byte) = PREFIX.get(self.sent).filter(|_| is_due) else {
+                return Poll::Pending;
+            };
+            session.out.small().push(byte);
+            self.next_write = Some(Instant::now() + Duration::from_millis(PAUSES_MS[self.sent]));
+            self.sent += 1;
+        }
+    }
+}

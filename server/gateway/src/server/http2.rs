@@ -1,0 +1,195 @@
+//! Serves a client's HTTP/2 connection through hyper, with the deadlines that HTTP/1 has.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{COOKIE, HOST, HeaderValue};
+use http::{Request, Response};
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::rt::Executor;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::activity::Busy;
+use super::connection::{Client, Signals, drive};
+use super::{Handler, Incoming, Port};
+
+/// As in Go.
+const MAX_STREAMS: u32 = 250;
+/// hyper would queue a larger frame whole and end the stream's task, beyond the reach of any deadline.
+const MAX_FRAME_BYTES: usize = 64 * 1024;
+
+tokio::task_local! {
+    /// When this task's stream is reset. Its body sets that, but is not polled while the client's window is closed.
+    static SEND_DEADLINE: Cell<Option<Instant>>;
+}
+
+pub(super) async fn serve<H, S>(
+    stream: S,
+    client: Arc<Client<H>>,
+    port: &Port,
+    mut signals: Signals,
+) where
+    H: Handler,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let responding = client.clone();
+    let service = service_fn(move |request| respond(responding.clone(), request));
+    let max_head_bytes = u32::try_from(port.max_head_bytes).unwrap_or(u32::MAX);
+    let executor = StreamExecutor {
+        write_timeout: port.limits.answer,
+    };
+    let connection = http2::Builder::new(executor)
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(max_head_bytes)
+        .max_send_buf_size(MAX_FRAME_BYTES)
+        .serve_connection(TokioIo::new(stream), service);
+    let shut_down = |connection: Pin<&mut _>| http2::Connection::graceful_shutdown(connection);
+    drive(pin!(connection), shut_down, &client, port, &mut signals).await;
+}
+
+/// Runs each stream in a task. Dropping a stream's future resets it.
+#[derive(Clone, Copy)]
+struct StreamExecutor {
+    write_timeout: Option<Duration>,
+}
+
+impl<F: Future + Send + 'static> Executor<F> for StreamExecutor {
+    fn execute(&self, stream: F) {
+        let write_deadline = self.write_timeout.map(|it| Instant::now() + it);
+        let running = run_until_deadline(stream, write_deadline);
+        tokio::spawn(SEND_DEADLINE.scope(Cell::new(None), running));
+    }
+}
+
+async fn run_until_deadline(stream: impl Future, write_deadline: Option<Instant>) {
+    let mut stream = pin!(stream);
+    let mut timer: Option<Pin<Box<Sleep>>> = None;
+    poll_fn(|cx| {
+        if stream.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        let deadlines = [write_deadline, SEND_DEADLINE.with(Cell::get)];
+        let Some(deadline) = deadlines.into_iter().flatten().min() else {
+            return Poll::Pending;
+        };
+        let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        timer.as_mut().reset(deadline);
+        timer.as_mut().poll(cx)
+    })
+    .await;
+}
+
+async fn respond<H: Handler>(
+    client: Arc<Client<H>>,
+    request: Request<hyper::body::Incoming>,
+) -> io::Result<Response<ResponseBody<H::Body>>> {
+    let busy = client.activity.begin();
+    let mut request = request.map(|body| {
+        if body.is_end_stream() {
+            return Incoming::Nothing;
+        }
+        let limit = client.let_in.limits.request;
+        Incoming::Http2(body, limit.map(|limit| Box::pin(tokio::time::sleep(limit))))
+    });
+    name_host(&mut request);
+    join_cookies(&mut request);
+    let response = client.answer(request).await?;
+    if client.is_ending() {
+        client.end.notify_one();
+    }
+    let response = response.map(|inner| ResponseBody {
+        deadline: H::deadline(&inner),
+        inner,
+        unsent: Bytes::new(),
+        send_timeout: client.send_timeout,
+        _busy: busy,
+    });
+    response.body().wait_for_client();
+    Ok(response)
+}
+
+/// Keeps its connection busy until it has been sent or dropped.
+struct ResponseBody<B> {
+    inner: B,
+    /// The rest of a large frame.
+    unsent: Bytes,
+    deadline: Option<Instant>,
+    send_timeout: Duration,
+    _busy: Busy,
+}
+
+impl<B> ResponseBody<B> {
+    fn wait_for_client(&self) {
+        let stalled = Instant::now() + self.send_timeout;
+        set_send_deadline(Some(self.deadline.map_or(stalled, |it| it.min(stalled))));
+    }
+}
+
+fn set_send_deadline(deadline: Option<Instant>) {
+    let _ = SEND_DEADLINE.try_with(|it| it.set(deadline));
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        if self.unsent.is_empty() {
+            set_send_deadline(None);
+            let Some(frame) = ready!(Pin::new(&mut self.inner).poll_frame(cx)?) else {
+                return Poll::Ready(None);
+            };
+            match frame.into_data() {
+                Ok(data) => self.unsent = data,
+                Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+            }
+        }
+        self.wait_for_client();
+        let length = self.unsent.len().min(MAX_FRAME_BYTES);
+        Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(length)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.unsent.is_empty() && self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let exact = self.inner.size_hint().exact();
+        let exact = exact.map(|it| it + self.unsent.len() as u64);
+        exact.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+/// Over HTTP/2 there need not be such a header.
+fn name_host(request: &mut Request<Incoming>) {
+    let host = request.uri().authority();
+    let host = host.and_then(|host| HeaderValue::from_str(host.as_str()).ok());
+    if let Some(host) = host {
+        request.headers_mut().insert(HOST, host);
+    }
+}
+
+/// Over HTTP/2 each cookie may come in a line of its own (RFC 9113, 8.2.3); HTTP/1 has one.
+fn join_cookies(request: &mut Request<Incoming>) {
+    let lines = request.headers().get_all(COOKIE).iter();
+    let lines: Vec<&[u8]> = lines.map(HeaderValue::as_bytes).collect();
+    if lines.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&lines.join(&b"; "[..]))
+    {
+        request.headers_mut().insert(COOKIE, joined);
+    }
+}

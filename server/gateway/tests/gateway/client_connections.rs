@@ -1,0 +1,146 @@
+//! Clients that stall, close half of their connection, say next to nothing, or are too many.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::Request;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use krakend_gateway::ConnectionLimits;
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::raw::{self, PATIENCE, read_head, read_to_end};
+use crate::support::*;
+
+const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
+
+/// Sends a body without an end, and reports when the gateway hangs up.
+async fn endless_backend() -> (SocketAddr, mpsc::UnboundedReceiver<()>) {
+    let (report, hung_up) = mpsc::unbounded_channel();
+    let serve = move |mut stream: tokio::net::TcpStream| {
+        let report = report.clone();
+        async move {
+            read_head(&mut stream).await;
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
+            while stream.write_all(&vec![0; 1 << 16]).await.is_ok() {}
+            let _ = report.send(());
+        }
+    };
+    (raw::backend(serve).await, hung_up)
+}
+
+#[tokio::test]
+async fn either_timeout_ends_a_download_to_a_stalled_client_over_both_protocols() {
+    for (endpoint_timeout, send_timeout_ms) in [("1s", 3_600_000), ("1h", 300)] {
+        let (backend, mut hung_up) = endless_backend().await;
+        let limits = ConnectionLimits {
+            send_timeout: Duration::from_millis(send_timeout_ms),
+            ..ConnectionLimits::DEFAULT
+        };
+        let endpoint = json!({"output_encoding": "no-op", "timeout": endpoint_timeout});
+        let gateway = Gateway::with_limits(limits, &json!({"use_h2c": true}), backend, endpoint);
+
+        let _stalled = gateway.write(GET).await;
+        let ended = timeout(PATIENCE, hung_up.recv()).await;
+        assert!(ended.is_ok(), "HTTP/1, timeout {endpoint_timeout}");
+
+        let io = TokioIo::new(gateway.write("").await);
+        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::get("http://x/a").body(Empty::<Bytes>::new());
+        let stalled = sender.send_request(request.unwrap()).await.unwrap();
+        let ended = timeout(PATIENCE, hung_up.recv()).await;
+        assert!(ended.is_ok(), "HTTP/2, timeout {endpoint_timeout}");
+        assert!(stalled.into_body().collect().await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_keeps_reading_outlasts_the_send_timeout() {
+    let (backend, mut hung_up) = endless_backend().await;
+    let limits = ConnectionLimits {
+        send_timeout: Duration::from_secs(3),
+        ..ConnectionLimits::DEFAULT
+    };
+    let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
+    let gateway = Gateway::with_limits(limits, &json!({}), backend, endpoint);
+    let mut client = gateway.write(GET).await;
+    let mut piece = vec![0; 8 << 20];
+    for _ in 0..20 {
+        client.read_exact(&mut piece).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert!(hung_up.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn a_half_closed_client_gets_its_responses_and_one_that_left_frees_the_backend() {
+    let backend = Backend::start().await;
+    let endpoint = json!({"timeout": "1h", "backend": [{"url_pattern": "/held"}]});
+    let gateway = Gateway::with_endpoint(backend.address, endpoint);
+
+    let mut client = gateway.write(&GET.repeat(2)).await;
+    client.shutdown().await.unwrap();
+    for request in 1..=2 {
+        eventually("the backend has the request", || backend.asked() == request).await;
+        backend.release.notify_one();
+    }
+    let responses = read_to_end(&mut client).await;
+    assert!(responses.starts_with("HTTP/1.1 200 OK\r\n"), "{responses}");
+    assert!(responses.contains("}HTTP/1.1 200 OK\r\n"), "{responses}");
+
+    let leaving = gateway.write(GET).await;
+    eventually("the backend has the request", || backend.asked() == 3).await;
+    drop(leaving);
+    let open_connections = || gateway.statistics.snapshot().open_connections;
+    eventually("the request is abandoned", || open_connections() == 0).await;
+}
+
+#[tokio::test]
+async fn with_h2c_a_client_that_says_next_to_nothing_is_not_kept() {
+    let backend = Backend::start().await;
+    let root = json!({"use_h2c": true, "read_timeout": "300ms"});
+    let limits = ConnectionLimits::DEFAULT;
+    let gateway = Gateway::with_limits(limits, &root, backend.address, json!({}));
+    for (beginning, closes) in [("", false), ("P", false), ("PR", true)] {
+        let mut client = gateway.write(beginning).await;
+        if closes {
+            client.shutdown().await.unwrap();
+        }
+        assert_eq!(read_to_end(&mut client).await, "");
+    }
+}
+
+#[tokio::test]
+async fn beyond_the_connection_limit_health_is_served_and_requests_are_rejected() {
+    let backend = Backend::start().await;
+    let limits = ConnectionLimits {
+        max_connections: 2,
+        ..ConnectionLimits::DEFAULT
+    };
+    let endpoint = json!({"timeout": "1h", "backend": [{"url_pattern": "/held"}]});
+    let gateway = Gateway::with_limits(limits, &json!({}), backend.address, endpoint);
+    let mut held = vec![gateway.write(GET).await, gateway.write(GET).await];
+    eventually("both are served", || backend.asked() == 2).await;
+    for _ in 0..2 * limits.max_excess_connections() {
+        held.push(gateway.write("G").await);
+    }
+
+    let health = gateway.exchange("GET /__health", "").await;
+    assert!(health.starts_with("HTTP/1.1 200"), "{health}");
+    let rejected = read_to_end(&mut gateway.write(GET).await).await;
+    for part in ["HTTP/1.1 503", "Retry-After: 1", "max_connections"] {
+        assert!(rejected.contains(part), "{rejected}");
+    }
+
+    held.clear();
+    let open_connections = || gateway.statistics.snapshot().open_connections;
+    eventually("all have gone", || open_connections() == 0).await;
+    let served = gateway.exchange("GET /none", "").await;
+    assert!(served.starts_with("HTTP/1.1 404"), "{served}");
+}

@@ -1,0 +1,91 @@
+//! A client and a backend that write bytes as they are given.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use krakend_gateway::{ConnectionLimits, Engine, Port, Server, Statistics};
+use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::support::Gateway;
+
+/// For anything that must happen soon, on a machine that is busy.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Reads up to the empty line; `None` if the connection ends before.
+pub async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(stream.read_u8().await.ok()?);
+    }
+    Some(String::from_utf8_lossy(&head).into_owned())
+}
+
+/// Everything until the connection ends or breaks.
+pub async fn read_to_end(stream: &mut TcpStream) -> String {
+    let mut all = Vec::new();
+    let reading = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut all));
+    let _ = reading.await.expect("the connection ends");
+    String::from_utf8_lossy(&all).into_owned()
+}
+
+/// Runs `serve` for each connection.
+pub async fn backend<F: Future<Output = ()> + Send + 'static>(
+    serve: impl Fn(TcpStream) -> F + Send + 'static,
+) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        loop {
+            let (stream, _) = listener.accept().await.unwrap();
+            tokio::spawn(serve(stream));
+        }
+    });
+    address
+}
+
+impl Gateway {
+    /// Serves one endpoint, `/a`, with these further members. `root` holds the settings of the port.
+    pub fn with_limits(
+        limits: ConnectionLimits,
+        root: &Value,
+        backend: SocketAddr,
+        mut endpoint: Value,
+    ) -> Self {
+        let statistics = Statistics::new();
+        let engine = Engine::new(statistics.clone());
+        let listener = krakend_gateway::listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let port = Port::load(root.as_object().unwrap()).unwrap();
+        let gateway = Self {
+            server: Server::start(listener, engine.clone(), port, limits).unwrap(),
+            engine,
+            statistics,
+        };
+        endpoint["endpoint"] = "/a".into();
+        if endpoint["backend"].is_null() {
+            endpoint["backend"] = json!([{"url_pattern": "/user"}]);
+        }
+        let host = format!("http://{backend}");
+        let document = json!({"version": 3, "host": [host], "endpoints": [endpoint]});
+        gateway.apply_document(&document.to_string());
+        gateway
+    }
+
+    pub fn with_endpoint(backend: SocketAddr, endpoint: Value) -> Self {
+        Self::with_limits(ConnectionLimits::DEFAULT, &json!({}), backend, endpoint)
+    }
+
+    /// Opens a connection, and writes this to it.
+    pub async fn write(&self, request: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(self.server.local_addr()).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream
+    }
+
+    /// The whole response to a request without a body. Each of the further `headers` ends its line.
+    pub async fn exchange(&self, method_and_path: &str, headers: &str) -> String {
+        let head = format!("{method_and_path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n");
+        read_to_end(&mut self.write(&format!("{head}{headers}\r\n")).await).await
+    }
+}

@@ -1,0 +1,65 @@
+//! The cache never gives one client what a backend made for another.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::SystemTime;
+
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
+
+use crate::raw::{self, read_head};
+use crate::support::*;
+
+/// A gateway whose backend numbers its responses in `X-Number`, and adds the `headers` of each. A conditional request gets 304.
+async fn cached(headers: fn(usize) -> &'static str) -> Gateway {
+    let responses = Arc::new(AtomicUsize::new(0));
+    let serve = move |mut stream: tokio::net::TcpStream| {
+        let responses = responses.clone();
+        async move {
+            while let Some(head) = read_head(&mut stream).await {
+                let number = responses.fetch_add(1, Ordering::SeqCst);
+                let date = httpdate::fmt_http_date(SystemTime::now());
+                let (status, body) = if head.contains("If-None-Match") {
+                    (304, "")
+                } else {
+                    (200, "body")
+                };
+                let response = format!(
+                    "HTTP/1.1 {status} -\r\nDate: {date}\r\nX-Number: {number}\r\n{}\r\nContent-Length: {}\r\n\r\n{body}",
+                    headers(number),
+                    body.len()
+                );
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        }
+    };
+    let backend = json!({"url_pattern": "/", "extra_config": {"qos/http-cache": {}}});
+    let endpoint =
+        json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend]});
+    Gateway::with_endpoint(raw::backend(serve).await, endpoint)
+}
+
+#[tokio::test]
+async fn a_response_to_a_login_is_shared_only_if_it_says_so() {
+    let unmarked = cached(|_| "Cache-Control: max-age=600").await;
+    let public = cached(|_| "Cache-Control: public, max-age=600").await;
+    for (gateway, expected) in [(unmarked, "X-Number: 1"), (public, "X-Number: 0")] {
+        gateway.exchange("GET /a", "Authorization: alice\r\n").await;
+        let response = gateway.exchange("GET /a", "").await;
+        assert!(response.contains(expected), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn a_cookie_that_comes_with_a_validation_reaches_one_client() {
+    let gateway = cached(|number| match number {
+        1 => "Cache-Control: max-age=600\r\nSet-Cookie: s=alice",
+        _ => "ETag: \"1\"",
+    })
+    .await;
+    for has_cookie in [false, true, false] {
+        let response = gateway.exchange("GET /a", "").await;
+        assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("body"));
+        assert_eq!(response.contains("alice"), has_cookie, "{response}");
+    }
+}

@@ -1,0 +1,136 @@
+//! The limits on connections and buffered data, fitted to the files and the memory that the process may use.
+
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::time::Duration;
+
+use krakend_gateway::{BufferLimits, ConnectionLimits};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// Open files that are no connections: listeners, stored state, sessions with managers.
+const RESERVED_FILES: usize = 128;
+/// Of cgroups version 2 and version 1, as a container sees them.
+const MEMORY_LIMIT_FILES: [&str; 2] = [
+    "/sys/fs/cgroup/memory.max",
+    "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+];
+
+/// The limits as the operator set them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::Args)]
+pub struct LimitSettings {
+    /// Client connections that are served at once [default: 10000]
+    #[arg(long, value_name = "NUMBER", env = "KRAKEND_NODE_MAX_CONNECTIONS")]
+    pub max_connections: Option<NonZeroUsize>,
+    /// Largest body that is buffered [default: 67108864]
+    #[arg(long, value_name = "BYTES", env = "KRAKEND_NODE_MAX_BODY_BYTES")]
+    pub max_body_bytes: Option<NonZeroUsize>,
+    /// Memory for the buffers of all requests [default: 536870912, at most a third of a container's memory]
+    #[arg(long, value_name = "BYTES", env = "KRAKEND_NODE_MAX_BUFFER_BYTES")]
+    pub max_buffer_bytes: Option<NonZeroUsize>,
+    /// Seconds for which a client may read nothing of its response [default: 60]
+    #[arg(long, value_name = "SECONDS", env = "KRAKEND_NODE_SEND_TIMEOUT_S")]
+    pub send_timeout_s: Option<NonZeroU32>,
+}
+
+impl LimitSettings {
+    /// Raises the process's limit of open files, installs the buffer limits, and returns those for the public port.
+    pub fn install(&self) -> ConnectionLimits {
+        self.buffers(container_memory_bytes()).install();
+        let max_files = raise_open_files();
+        let limits = self.connections(max_files);
+        if self
+            .max_connections
+            .is_some_and(|it| it.get() > limits.max_connections)
+        {
+            tracing::warn!(
+                "max_connections is lowered to {}, because this process may open only {max_files} files; raise its hard limit (LimitNOFILE, ulimit -Hn)",
+                limits.max_connections
+            );
+        }
+        limits
+    }
+
+    /// The allocator, caches and connections need the rest of a container's memory.
+    fn buffers(&self, memory_bytes: Option<usize>) -> BufferLimits {
+        let default = BufferLimits::DEFAULT;
+        let fitting = memory_bytes.map_or(usize::MAX, |it| it / 3);
+        BufferLimits {
+            max_body_bytes: self
+                .max_body_bytes
+                .map_or(default.max_body_bytes, NonZeroUsize::get),
+            max_buffer_bytes: self
+                .max_buffer_bytes
+                .map_or(default.max_buffer_bytes.min(fitting), NonZeroUsize::get),
+        }
+    }
+
+    /// Each client needs a file for its backend too. Without a free file, not even a health check is accepted.
+    fn connections(&self, max_files: usize) -> ConnectionLimits {
+        let default = ConnectionLimits::DEFAULT;
+        let send_timeout = self
+            .send_timeout_s
+            .map(|it| Duration::from_secs(it.get().into()));
+        let wanted = ConnectionLimits {
+            max_connections: self
+                .max_connections
+                .map_or(default.max_connections, NonZeroUsize::get),
+            send_timeout: send_timeout.unwrap_or(default.send_timeout),
+        };
+        let excess = wanted.max_excess_connections().min(max_files / 8);
+        let fitting = max_files.saturating_sub(RESERVED_FILES + excess) / 2;
+        ConnectionLimits {
+            max_connections: wanted.max_connections.min(fitting.max(1)),
+            ..wanted
+        }
+    }
+}
+
+/// Raises the soft limit to the hard one, as Go programs do, and returns the limit in force.
+fn raise_open_files() -> usize {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let raised = Rlimit {
+        current: maximum,
+        maximum,
+    };
+    // On failure the old limit stays, and is read below.
+    let _ = setrlimit(Resource::Nofile, raised);
+    let current = getrlimit(Resource::Nofile).current;
+    current
+        .and_then(|it| it.try_into().ok())
+        .unwrap_or(usize::MAX)
+}
+
+fn container_memory_bytes() -> Option<usize> {
+    let read = |path| std::fs::read_to_string(path).ok()?.trim().parse().ok();
+    MEMORY_LIMIT_FILES.into_iter().find_map(read)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_leave_files_for_backends_and_for_rejections() {
+        let settings = LimitSettings::default();
+        assert_eq!(settings.connections(1 << 20), ConnectionLimits::DEFAULT);
+        for max_files in [1_024, 4_096, 20_000] {
+            let limits = settings.connections(max_files);
+            let needed = 2 * limits.max_connections + limits.max_excess_connections();
+            assert!((max_files / 2..=max_files - RESERVED_FILES).contains(&needed));
+        }
+    }
+
+    #[test]
+    fn buffers_fit_into_a_small_container_unless_the_operator_says_otherwise() {
+        let mut settings = LimitSettings::default();
+        assert_eq!(settings.buffers(None), BufferLimits::DEFAULT);
+        assert_eq!(
+            settings.buffers(Some(300 << 20)).max_buffer_bytes,
+            100 << 20
+        );
+        settings.max_buffer_bytes = NonZeroUsize::new(200 << 20);
+        assert_eq!(
+            settings.buffers(Some(300 << 20)).max_buffer_bytes,
+            200 << 20
+        );
+    }
+}
