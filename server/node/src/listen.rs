@@ -8,7 +8,7 @@ use serde_json::Value;
 
 const DEFAULT_PORT: u16 = 8080;
 
-/// What the document says (`listen_ip`, `port`), or all addresses of both families on 8080.
+/// The address in the document's `listen_ip` and `port`. The default is port 8080 on every IPv4 and IPv6 address.
 pub fn address_of(document: Option<&[u8]>) -> SocketAddr {
     let document = document.and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok());
     let document = document.unwrap_or_default();

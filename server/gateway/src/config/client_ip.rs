@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::header_values;
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 use serde_json::{Map, Value};
+
+use crate::header_values;
 
 /// The router's options about the client's address, as gin's router takes them.
 #[derive(Clone, Debug, PartialEq, Eq)]

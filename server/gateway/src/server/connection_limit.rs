@@ -127,7 +127,8 @@ impl Admission {
                     _ = &mut evicted => (None, true),
                 };
                 let Some(Ok(permit)) = permit else {
-                    let rejecting = Box::pin(serve(stream, peer, Overloaded(handler), signals));
+                    let rejecting =
+                        Box::pin(serve(stream, peer, OverloadHandler(handler), signals));
                     // A request that has arrived is still responded to, which takes no waiting.
                     return tokio::select! {
                         biased;
@@ -152,9 +153,9 @@ async fn wait_for_eviction(evicted: oneshot::Receiver<()>, is_evicted: bool) {
 
 /// Handles the one request of a connection beyond the limit.
 #[derive(Clone)]
-struct Overloaded<H>(H);
+struct OverloadHandler<H>(H);
 
-impl<H: Handler> Handler for Overloaded<H> {
+impl<H: Handler> Handler for OverloadHandler<H> {
     type Body = Either<H::Body, Body>;
 
     async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<Self::Body> {
