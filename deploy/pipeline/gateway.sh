@@ -21,7 +21,7 @@ check)
     cm config diff --file "$dir" "$@"
     ;;
 publish)
-    message=$(git -C "$dir" log -1 --format='%h %s' | cut -c1-200)
+    message=$(git -C "$dir" log -1 --format='%h %<(180,trunc)%s' | sed 's/ *$//')
     code=0
     # Without a terminal nothing is asked, and an abort does not bar the content.
     cm config publish "$dir" --message "$message" --wait --timeout "${TIMEOUT:-3h}" "$@" </dev/null || code=$?

@@ -342,7 +342,7 @@ impl fmt::Display for Reason {
             ),
             Self::NoTraffic { node, others } => write!(
                 f,
-                "{} got no requests while the old nodes got {others}; did it drop out of the balancer?",
+                "{} got no requests while the old nodes got {others}, as if it had dropped out of the balancer",
                 node.name
             ),
             Self::NoStatistics => f.write_str(

@@ -1,6 +1,9 @@
 //! Findings about latency. A percentile is too high when significantly more requests exceed its limit than the percentile allows.
 
+use std::collections::BTreeSet;
+
 use super::assessment::{Difference, MIN_BASELINE, Series, Threshold};
+use super::statuses::failed_calls;
 use super::target::{Latencies, Target, cache_misses, merged};
 use super::{Case, Findings};
 use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
@@ -15,6 +18,8 @@ const MISS_QUANTILE: f64 = 0.95;
 const SLOW_MISS_SHARE: f64 = 0.1;
 /// Failures and rejections are fast. With this much fewer of them, a higher latency means nothing.
 const MORE_SUCCESSES: f64 = 0.1;
+/// A backend counts as repaired when the share of its failed calls falls by this much.
+const REPAIRED_SHARE: f64 = 0.3;
 
 /// One percentile of one endpoint.
 struct Percentile {
@@ -25,7 +30,14 @@ struct Percentile {
     baseline_ms: f64,
 }
 
-pub(super) fn slow(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findings) {
+pub(super) fn slow(
+    case: &Case<'_>,
+    targets: &[Target<'_>],
+    backends: &[Target<'_>],
+    findings: &mut Findings,
+) {
+    let repaired = backends.iter().filter(|it| is_repaired(it));
+    let repaired: BTreeSet<_> = repaired.flat_map(|it| &it.endpoints).collect();
     let mut pooled = PERCENTILES.map(|_| Series::default());
     let (mut all_new, mut all_old, mut pooled_targets) = (Merged::default(), Merged::default(), 0);
     for target in targets {
@@ -33,6 +45,9 @@ pub(super) fn slow(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findi
         let has_control = latencies.old.measured() >= MIN_BASELINE;
         // A cold cache is slow. Without old nodes, so may be the backend of an untouched endpoint.
         if (impact.has_cache && !impact.backends_changed) || !(impact.is_changed || has_control) {
+            continue;
+        }
+        if impact.backends_changed && target.endpoints.iter().any(|it| repaired.contains(it)) {
             continue;
         }
         let is_expected = target.is_expected(case, FindingKind::Slow);
@@ -84,6 +99,18 @@ pub(super) fn slow(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findi
             );
         }
     }
+}
+
+/// An endpoint with several backends responds quickly, and with 200, while one of them is down.
+fn is_repaired(backend: &Target<'_>) -> bool {
+    let series = backend.statistics.series(&failed_calls);
+    let new = series.new_total();
+    let baselines = [series.old_total(), series.past_total()].into_iter();
+    let lowest = baselines
+        .filter(|it| it.all >= MIN_BASELINE)
+        .map(Share::part);
+    let lowest = lowest.reduce(f64::min);
+    new.all >= MIN_BASELINE && lowest.is_some_and(|it| it >= new.part() + REPAIRED_SHARE)
 }
 
 /// `None` where this percentile cannot be compared.

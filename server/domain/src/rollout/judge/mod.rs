@@ -183,12 +183,18 @@ fn find(case: &Case<'_>, endpoints: &[Target<'_>], has_baseline: bool) -> Findin
     statuses::client_errors(case, endpoints, &mut findings);
     statuses::redirects(case, endpoints, &mut findings);
     statuses::rejections_gone(case, endpoints, &mut findings);
-    latency::slow(case, endpoints, &mut findings);
-    let mut of_nodes = vec![processes::crashes(case)];
     // The two engines use memory, and count their backends' errors, each in its own way.
-    if !matches!(case.rollout.change, Change::Gateway(_)) {
+    let is_same_engine = !matches!(case.rollout.change, Change::Gateway(_));
+    let backends = if is_same_engine {
+        Target::backends(case)
+    } else {
+        Vec::new()
+    };
+    latency::slow(case, endpoints, &backends, &mut findings);
+    let mut of_nodes = vec![processes::crashes(case)];
+    if is_same_engine {
         // An endpoint with several backends responds with 200 although one of them fails.
-        let (backends, all) = (Target::backends(case), Subject::AllBackends);
+        let all = Subject::AllBackends;
         statuses::errors(case, &backends, &statuses::failed_calls, all, &mut findings);
         of_nodes.push(processes::memory(case));
     }

@@ -24,10 +24,14 @@ const MAX_COLD_SHARE: f64 = 0.9;
 const FAILING_SHARE: f64 = 0.05;
 const MIN_FAILURES: u64 = 5;
 
-/// Rejected requests never reach a backend, so a changed validator or limit must not move the share.
 pub(super) fn server_errors(cells: &Cells<'_>) -> Share {
-    Share {
-        some: count(cells, |it| it / 100 == 5),
+    of_admitted(|it| it / 100 == 5)(cells)
+}
+
+/// Rejected requests never reach a backend, so a changed validator or limit must not move the share.
+fn of_admitted(is_wanted: impl Fn(u64) -> bool) -> impl Fn(&Cells<'_>) -> Share {
+    move |cells| Share {
+        some: count(cells, |it| !is_rejection(it) && is_wanted(it)),
         all: count(cells, |it| !is_rejection(it)),
     }
 }
@@ -203,7 +207,7 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
             }
         };
         let all = target.statistics.series(&among(|it| it / 100 == 4));
-        let passed_on = among(|it| it / 100 == 4 && !is_rejection(it));
+        let passed_on = of_admitted(|it| it / 100 == 4);
         let floor = cold_floor(target, &passed_on);
         let found = [
             (target.statistics.series(&passed_on))
@@ -265,7 +269,7 @@ pub(super) fn redirects(case: &Case<'_>, targets: &[Target<'_>], findings: &mut 
             );
         }
     };
-    let redirected = of_statuses(|it| it / 100 == 3 && it != 304);
+    let redirected = of_admitted(|it| it / 100 == 3 && it != 304);
     let mut pooled = Series::default();
     for target in targets
         .iter()

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::assessment::{Pair, Series};
 use super::{Case, Figures};
 use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
-use crate::rollout::{EndpointImpact, FindingKind, Share, Subject};
+use crate::rollout::{EndpointImpact, FindingKind, Reason, Share, Subject};
 use crate::series::{Cells, Kind, Merged, Packed};
 
 /// In a cache that is of any use, the request at this quantile is a hit.
@@ -35,8 +35,8 @@ pub(super) struct Target<'a> {
     pub subject: Subject,
     pub statistics: Statistics<'a>,
     pub impact: EndpointImpact,
-    /// The path and method of the endpoint itself, or of those that call the backend.
-    endpoints: Vec<(&'a str, &'a str)>,
+    /// The path and method of the endpoint itself, or of the backend's callers that the change touches most.
+    pub endpoints: Vec<(&'a str, &'a str)>,
 }
 
 /// Reads one share from a series.
@@ -259,13 +259,13 @@ impl<'a> Target<'a> {
         targets
     }
 
-    /// The backends that no excluded endpoint calls.
+    /// The backends, without those whose failures belong to excluded endpoints.
     pub fn backends(case: &Case<'a>) -> Vec<Self> {
         let callers = case.impact.callers();
         let all = Statistics::collect(case, Kind::Backend);
         let by_key = all.iter().map(|(name, it)| (backend_key(name.1), it));
         let by_key: BTreeMap<_, _> = by_key.collect();
-        let targets = all.iter().filter_map(|(&(_, pattern), statistics)| {
+        let targets = all.iter().map(|(&(_, pattern), statistics)| {
             let endpoints = callers.get(&backend_key(pattern));
             let endpoints = endpoints.cloned().unwrap_or_default();
             let impacts = || endpoints.iter().map(|it| case.impact.of(it.0, it.1));
@@ -286,38 +286,66 @@ impl<'a> Target<'a> {
                     ..EndpointImpact::default()
                 }
             };
-            let is_excluded = endpoints.iter().any(|it| case.excludes(it.0, it.1));
-            (!is_excluded).then(|| Self {
+            Self {
                 subject: Subject::Backend(pattern.into()),
                 statistics,
                 impact,
-                endpoints,
-            })
+                endpoints: most_changed(case, endpoints),
+            }
         });
-        targets.collect()
+        let judged =
+            targets.filter(|it| !it.is_excused(|path, method| case.excludes(path, method)));
+        judged.collect()
     }
 
-    /// Whether such a finding was declared or accepted, for the target itself or for an endpoint that calls it.
+    /// A backend's calls are not counted by caller. So one caller's excuse must not cover a change to another.
+    fn is_excused(&self, excuses: impl Fn(&str, &str) -> bool) -> bool {
+        let mut excused = self.endpoints.iter().map(|it| excuses(it.0, it.1));
+        if self.impact.is_changed {
+            !self.endpoints.is_empty() && excused.all(|it| it)
+        } else {
+            excused.any(|it| it)
+        }
+    }
+
+    /// Whether such a finding was declared or accepted, for the target itself or for the endpoints that call it.
     pub fn is_expected(&self, case: &Case<'_>, kind: FindingKind) -> bool {
-        let is_caller = |of: &Subject| match of {
-            // The callers of a backend are unknown if the documents could not be read.
-            Subject::Endpoint { method, path } => {
-                self.endpoints.is_empty() || self.endpoints.contains(&(path, method))
-            }
-            Subject::AllEndpoints => matches!(self.subject, Subject::Backend(_)),
-            Subject::AllBackends | Subject::Backend(_) => false,
-        };
         let accepted = case.rollout.accepted.iter();
-        let mut accepted = accepted.filter(|it| it.finding() == Some(kind));
-        let mut endpoints = self.endpoints.iter();
+        let accepted = accepted.filter(|it| it.finding() == Some(kind));
+        let accepted: Vec<_> = accepted.filter_map(Reason::subject).collect();
+        let covers_target = |of: &&Subject| match of {
+            // The callers of a backend are unknown if the documents could not be read.
+            Subject::Endpoint { .. } => self.endpoints.is_empty(),
+            Subject::AllEndpoints => matches!(self.subject, Subject::Backend(_)),
+            Subject::AllBackends | Subject::Backend(_) => **of == self.subject,
+        };
+        let is_named = |path: &str, method: &str| {
+            let (path, method) = (path.to_owned(), method.to_owned());
+            case.options.expects_by_name(kind, &method, &path)
+                || accepted.contains(&&Subject::Endpoint { method, path })
+        };
         // A declaration for all endpoints must not excuse a mistyped path.
         (case.options.expects(kind, None) && !self.impact.is_removed)
-            || endpoints.any(|(path, method)| case.options.expects_by_name(kind, method, path))
-            || accepted.any(|it| {
-                it.subject()
-                    .is_some_and(|of| *of == self.subject || is_caller(of))
-            })
+            || accepted.iter().any(covers_target)
+            || self.is_excused(is_named)
     }
+}
+
+/// The callers that would be the cause if a backend began to fail: those with other backends, else the changed ones, else all.
+fn most_changed<'a>(
+    case: &Case<'_>,
+    mut callers: Vec<(&'a str, &'a str)>,
+) -> Vec<(&'a str, &'a str)> {
+    let rank = |(path, method): &(&str, &str)| {
+        let impact = case.impact.of(path, method);
+        (
+            impact.backends_changed && !impact.is_removed,
+            impact.is_changed,
+        )
+    };
+    let highest = callers.iter().map(rank).max();
+    callers.retain(|it| Some(rank(it)) == highest);
+    callers
 }
 
 /// The responses whose status is wanted.

@@ -3,13 +3,6 @@
 use super::*;
 use crate::Retry;
 
-fn expecting(expectation: &str) -> JudgeOptions {
-    JudgeOptions {
-        expected: vec![expectation.parse().expect("an expectation")],
-        ..JudgeOptions::default()
-    }
-}
-
 /// Later versions put a token check before both endpoints.
 fn with_new_validator(version: u64) -> Traffic {
     let status = if version == 1 { 200 } else { 401 };

@@ -2,6 +2,7 @@
 
 mod baselines;
 mod courses;
+mod excuses;
 mod intentions;
 mod judging;
 mod membership;
@@ -405,5 +406,12 @@ impl World {
 
     fn run_well(&mut self, seconds: u64) {
         self.run(seconds, |_| Traffic::good());
+    }
+}
+
+fn expecting(expectation: &str) -> JudgeOptions {
+    JudgeOptions {
+        expected: vec![expectation.parse().expect("an expectation")],
+        ..JudgeOptions::default()
     }
 }

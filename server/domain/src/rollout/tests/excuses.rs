@@ -1,0 +1,88 @@
+//! How far an exclusion, a declaration or a repair excuses other figures.
+
+use super::*;
+
+const UNCHANGED: [bool; 2] = [false, false];
+const CHANGED: [bool; 2] = [true, false];
+const WITH_OTHER_BACKENDS: [bool; 2] = [true, true];
+
+/// `/orders` and `/users` call the same backend.
+fn sharing_a_backend(changes: [[bool; 2]; 2]) -> Impact {
+    let endpoints = ["/orders", "/users"].into_iter().zip(changes);
+    let endpoints = endpoints.map(|(path, [is_changed, backends_changed])| {
+        let impact = EndpointImpact {
+            is_changed,
+            backends_changed,
+            limit_changed: is_changed,
+            backends: vec!["/stock".into()],
+            ..EndpointImpact::default()
+        };
+        ((path.into(), "GET".into()), impact)
+    });
+    Impact(endpoints.collect())
+}
+
+fn outcome(impact: Impact, options: JudgeOptions, traffic: [Traffic; 2]) -> Phase {
+    let traffic = |_, version: u64| traffic[version as usize - 1].clone();
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.impact = impact;
+    world.run_each(180, traffic);
+    let published = world.publish_with(2, How::default(), options);
+    published.expect("published");
+    world.run_each(300, traffic);
+    world.rollout().phase
+}
+
+#[test]
+fn an_endpoint_s_excuse_covers_a_shared_backend_only_if_it_is_the_likely_cause() {
+    let mut excluding = JudgeOptions::default();
+    excluding.settings.exclude = vec!["/users".parse().expect("a pattern")];
+    let failing = Traffic {
+        backend_errors: 100,
+        ..Traffic::good()
+    };
+    for options in [excluding, expecting("errors:/users")] {
+        for (changes, phase) in [
+            ([WITH_OTHER_BACKENDS, UNCHANGED], Phase::RolledBack),
+            ([CHANGED, CHANGED], Phase::RolledBack),
+            ([CHANGED, WITH_OTHER_BACKENDS], Phase::Complete),
+            ([UNCHANGED, CHANGED], Phase::Complete),
+            ([UNCHANGED, UNCHANGED], Phase::Complete),
+        ] {
+            let traffic = [Traffic::good(), failing.clone()];
+            let found = outcome(sharing_a_backend(changes), options.clone(), traffic);
+            assert_eq!(found, phase, "{changes:?}, {options}");
+        }
+    }
+}
+
+#[test]
+fn a_raised_limit_does_not_make_a_backend_s_usual_statuses_more_frequent() {
+    for status in [302, 404, 500] {
+        let limited = [
+            ("/orders", 429, 160),
+            ("/orders", 200, 20),
+            ("/orders", status, 20),
+        ];
+        let raised = [("/orders", 200, 100), ("/orders", status, 100)];
+        let found = outcome(
+            sharing_a_backend([CHANGED, UNCHANGED]),
+            expecting("rejections-gone:/orders"),
+            [Traffic::of(&limited), Traffic::of(&raised)],
+        );
+        assert_eq!(found, Phase::Complete, "{status}");
+    }
+}
+
+#[test]
+fn waiting_for_a_repaired_backend_is_no_slowdown() {
+    for (errors_before, phase) in [(200, Phase::Complete), (0, Phase::RolledBack)] {
+        let traffic = [(errors_before, 5.0), (0, 200.0)].map(|(backend_errors, ms)| Traffic {
+            answers: vec![("/orders", 200, 200, ms)],
+            backend_errors,
+            ..Traffic::good()
+        });
+        let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
+        assert_eq!(outcome(impact, JudgeOptions::default(), traffic), phase);
+    }
+}
