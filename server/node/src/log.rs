@@ -6,9 +6,14 @@ use krakend_log::Program;
 const NODE: Program = Program {
     prefix: "NODE",
     name: "krakend-node",
-    directives: str::to_owned,
+    directives,
     is_queued: true,
 };
+
+/// The gateway reports on collectors itself, once for each outage.
+fn directives(level: &str) -> String {
+    format!("{level},opentelemetry=off")
+}
 
 /// Sends logs to standard error. `level` is a level or a list of `target=level`.
 pub fn init(format: LogFormat, level: &str) {

@@ -175,3 +175,48 @@ async fn a_collector_that_is_away_costs_one_line_in_the_log_and_no_request() {
     gateway.apply(&backend, ENDPOINTS);
     assert_eq!(told(), 1);
 }
+
+#[tokio::test]
+async fn an_export_outlasts_a_busy_collector_and_a_partial_rejection_is_logged() {
+    use opentelemetry_proto::tonic::collector::trace::v1::{
+        ExportTracePartialSuccess, ExportTraceServiceResponse,
+    };
+    use prost::Message as _;
+    use tokio::io::AsyncWriteExt as _;
+
+    let written = Written::default();
+    let writer = written.clone();
+    let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone());
+    let _guard = tracing::subscriber::set_default(subscriber.finish());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let options = r#", "use_http": true, "disable_metrics": true"#;
+    let extra = exporter(listener.local_addr().unwrap(), options, "");
+    let (backend, gateway) = (Backend::start().await, Gateway::unconfigured());
+    gateway.apply_service(&backend, &extra, ENDPOINTS);
+    ask(&gateway, "/users/7", true).await;
+
+    let partial_success = Some(ExportTracePartialSuccess {
+        rejected_spans: 2,
+        error_message: "over quota".into(),
+    });
+    let body = ExportTraceServiceResponse { partial_success }.encode_to_vec();
+    let mut connections = Vec::new();
+    for status in [503, 503, 503, 503, 200] {
+        let accepting = tokio::time::timeout(crate::raw::PATIENCE, listener.accept());
+        let (mut stream, _) = accepting.await.expect("it retries").unwrap();
+        crate::raw::read_head(&mut stream).await;
+        let length = body.len();
+        let head =
+            format!("HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
+        stream
+            .write_all(&[head.as_bytes(), &body].concat())
+            .await
+            .unwrap();
+        connections.push(stream);
+    }
+    let log = || String::from_utf8(written.0.lock().unwrap().clone()).unwrap();
+    eventually("a line", || {
+        log().contains(r#"rejected 2 items: "over quota""#)
+    })
+    .await;
+}

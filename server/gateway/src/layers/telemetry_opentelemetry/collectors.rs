@@ -11,7 +11,7 @@ use std::time::Duration;
 use opentelemetry::Context;
 use opentelemetry_otlp::{
     ExporterBuildError, MetricExporter, Protocol, SpanExporter, WithExportConfig as _,
-    WithHttpConfig as _,
+    WithHttpConfig as _, WithTonicConfig as _,
 };
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -21,6 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::export::{ExportError, ExportWatcher, retry_policy};
 use super::options::{Collector, Options};
 use super::post::Post;
 use super::recorded::Recorded;
@@ -35,7 +36,6 @@ const GATHERED_FOR: Duration = Duration::from_secs(5);
 const SENT_WITHIN: Duration = Duration::from_secs(10);
 /// For everything that is left when a configuration ends.
 pub const ENDED_WITHIN: Duration = Duration::from_secs(5);
-const LATE: &str = "it timed out";
 
 const METRICS: u8 = 1;
 const SPANS: u8 = 2;
@@ -50,11 +50,13 @@ macro_rules! exporter {
                 .with_protocol(Protocol::HttpBinary)
                 .with_endpoint($collector.address() + $path)
                 .with_timeout(SENT_WITHIN)
+                .with_retry_policy(retry_policy())
                 .build(),
             false => $kind::builder()
                 .with_tonic()
                 .with_endpoint($collector.address())
                 .with_timeout(SENT_WITHIN)
+                .with_retry_policy(retry_policy())
                 .build(),
         }
     };
@@ -100,11 +102,10 @@ impl Health {
         }
     }
 
-    fn heard(&self, what: u8, sent: Result<OTelSdkResult, tokio::time::error::Elapsed>) {
+    fn heard(&self, what: u8, sent: Result<(), ExportError>) {
         match sent {
-            Ok(Ok(())) => self.is_good(what),
-            Ok(Err(error)) => self.is_bad(what, error),
-            Err(_) => self.is_bad(what, LATE),
+            Ok(()) => self.is_good(what),
+            Err(error) => self.is_bad(what, error),
         }
     }
 }
@@ -154,13 +155,14 @@ fn send_metrics(
     health: Arc<Health>,
 ) -> Result<(), ExporterBuildError> {
     let exporter = exporter!(MetricExporter, collector, "/v1/metrics")?;
+    let watcher = ExportWatcher::new();
     tokio::spawn(async move {
         loop {
             let is_over = timeout(period, configuration.changed()).await.is_ok();
             let metrics = recorded.read();
             if metrics.scope_metrics().next().is_some() {
                 let within = if is_over { ENDED_WITHIN } else { SENT_WITHIN };
-                let sent = timeout(within, exporter.export(&metrics)).await;
+                let sent = watcher.run(exporter.export(&metrics), within).await;
                 health.heard(METRICS, sent);
             }
             if is_over {
@@ -202,6 +204,7 @@ struct Sender {
     spans: mpsc::Receiver<SpanData>,
     lost: Arc<AtomicU64>,
     exporter: SpanExporter,
+    watcher: ExportWatcher,
     health: Arc<Health>,
     /// Says that there may be something left to send.
     _configuration: watch::Receiver<()>,
@@ -221,6 +224,7 @@ fn send_spans(
         spans: waiting,
         lost: lost.clone(),
         exporter,
+        watcher: ExportWatcher::new(),
         health: health.clone(),
         _configuration: configuration,
     };
@@ -246,7 +250,7 @@ impl Sender {
         };
         let told = timeout(ENDED_WITHIN, rest).await;
         if told.is_err() {
-            self.health.is_bad(SPANS, LATE);
+            self.health.is_bad(SPANS, ExportError::Timeout);
         }
     }
 
@@ -267,7 +271,8 @@ impl Sender {
         if batch.is_empty() {
             return;
         }
-        let sent = timeout(SENT_WITHIN, self.exporter.export(batch)).await;
+        let export = self.exporter.export(batch);
+        let sent = self.watcher.run(export, SENT_WITHIN).await;
         match self.lost.swap(0, Ordering::Relaxed) {
             0 => self.health.heard(SPANS, sent),
             lost => self.health.is_bad(

@@ -6,6 +6,7 @@
 mod attributes;
 mod collectors;
 mod exchanges;
+mod export;
 mod instruments;
 mod options;
 mod post;
