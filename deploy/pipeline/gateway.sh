@@ -1,7 +1,7 @@
 #!/bin/sh
 # A configuration from Git to a fleet. Works in any CI; github.yml beside it shows one.
 #
-#   gateway.sh check DIR [FLAG...]      on a pull request: fails if DIR cannot be published, and prints what would change
+#   gateway.sh check DIR [FLAG...]      on a pull request: fails if DIR is invalid, and prints what would change
 #   gateway.sh publish DIR [FLAG...]    after the merge: publishes, waits, and leaves no node on a version that failed
 #
 # The flags go to `config check` or `config publish`, for example --variables. Removed endpoints and other intended changes are

@@ -13,6 +13,8 @@ pub struct EndpointImpact {
     pub is_changed: bool,
     pub is_added: bool,
     pub is_removed: bool,
+    /// It is removed, and an added route gets its requests, so they are meant to succeed as before.
+    pub is_replaced: bool,
     /// An added endpoint takes some of its requests, or it gets those of a removed one.
     pub is_shadowed: bool,
     /// Something that can reject a request with 401 or 403 differs.
@@ -34,6 +36,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     is_changed: true,
     is_added: false,
     is_removed: false,
+    is_replaced: false,
     is_shadowed: false,
     access_changed: true,
     limit_changed: true,

@@ -133,7 +133,9 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     }
     for (removed, key) in successors(&old.endpoints, &new.endpoints) {
         let change = between(&old.endpoints[removed], &new.endpoints[key]);
-        impacts.entry(removed.clone()).or_default().also_counts_for = Some(key.0.clone());
+        let of_removed = impacts.entry(removed.clone()).or_default();
+        of_removed.also_counts_for = Some(key.0.clone());
+        of_removed.is_replaced = !old.endpoints.contains_key(key);
         let wider = impacts.entry(key.clone()).or_default();
         (wider.is_changed, wider.is_shadowed, wider.is_added) = (true, true, false);
         wider.access_changed |= change.access_changed;

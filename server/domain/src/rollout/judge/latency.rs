@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::assessment::{Difference, MIN_BASELINE, Series, Threshold};
-use super::statuses::failed_calls;
-use super::target::{Latencies, Target, cache_misses, merged};
+use super::statuses::{failed_calls, server_errors};
+use super::target::{Latencies, Metric, Target, cache_misses, merged};
 use super::{Case, Findings};
 use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
 use crate::series::{Cells, Merged};
@@ -19,7 +19,9 @@ const SLOW_MISS_SHARE: f64 = 0.1;
 /// Failures and rejections are fast. With this much fewer of them, a higher latency means nothing.
 const MORE_SUCCESSES: f64 = 0.1;
 /// A backend counts as repaired when the share of its failed calls falls by this much.
-const REPAIRED_SHARE: f64 = 0.3;
+const REPAIRED_BACKEND_SHARE: f64 = 0.3;
+/// The same for an endpoint's 5xx.
+const REPAIRED_ENDPOINT_SHARE: f64 = 0.03;
 
 /// One percentile of one endpoint.
 struct Percentile {
@@ -36,7 +38,9 @@ pub(super) fn slow(
     backends: &[Target<'_>],
     findings: &mut Findings,
 ) {
-    let repaired = backends.iter().filter(|it| is_repaired(it));
+    let repaired = backends
+        .iter()
+        .filter(|it| is_repaired(it, &failed_calls, REPAIRED_BACKEND_SHARE));
     let repaired: BTreeSet<_> = repaired.flat_map(|it| &it.endpoints).collect();
     let mut pooled = PERCENTILES.map(|_| Series::default());
     let (mut all_new, mut all_old, mut pooled_targets) = (Merged::default(), Merged::default(), 0);
@@ -47,7 +51,13 @@ pub(super) fn slow(
         if (impact.has_cache && !impact.backends_changed) || !(impact.is_changed || has_control) {
             continue;
         }
-        if impact.backends_changed && target.endpoints.iter().any(|it| repaired.contains(it)) {
+        // An endpoint with several backends responds quickly, and with 200, while one of them is down.
+        let has_repaired_backend =
+            impact.backends_changed && target.endpoints.iter().any(|it| repaired.contains(it));
+        // A timeout that was too short has cut the baseline's slowest requests off.
+        if has_repaired_backend
+            || (impact.is_changed && is_repaired(target, &server_errors, REPAIRED_ENDPOINT_SHARE))
+        {
             continue;
         }
         let is_expected = target.is_expected(case, FindingKind::Slow);
@@ -101,16 +111,17 @@ pub(super) fn slow(
     }
 }
 
-/// An endpoint with several backends responds quickly, and with 200, while one of them is down.
-fn is_repaired(backend: &Target<'_>) -> bool {
-    let series = backend.statistics.series(&failed_calls);
+/// Whether the failures have fallen to a third, and by `min_share`, against both baselines.
+fn is_repaired(target: &Target<'_>, failures: Metric<'_>, min_share: f64) -> bool {
+    let series = target.statistics.series(failures);
     let new = series.new_total();
     let baselines = [series.old_total(), series.past_total()].into_iter();
     let lowest = baselines
         .filter(|it| it.all >= MIN_BASELINE)
         .map(Share::part);
     let lowest = lowest.reduce(f64::min);
-    new.all >= MIN_BASELINE && lowest.is_some_and(|it| it >= new.part() + REPAIRED_SHARE)
+    new.all >= MIN_BASELINE
+        && lowest.is_some_and(|it| it >= (new.part() + min_share).max(3.0 * new.part()))
 }
 
 /// `None` where this percentile cannot be compared.

@@ -106,6 +106,11 @@ impl Case<'_> {
         patterns.any(|it| it.matches(method, path))
     }
 
+    fn excuses_removal(&self, path: &str, method: &str) -> bool {
+        self.rollout.how.removals_confirmed
+            || (self.options).expects(FindingKind::Removed, Some((method, path)))
+    }
+
     /// For a finding that is about no single endpoint.
     fn accepts(&self, kind: FindingKind, subject: Option<&Subject>) -> bool {
         let is_same = |it: &Reason| it.finding() == Some(kind) && it.subject() == subject;

@@ -74,7 +74,7 @@ pub(super) fn errors(
     let (mut pooled, mut pooled_targets, mut unjudged) = (Series::default(), 0, Share::default());
     for target in targets {
         let (impact, of) = (&target.impact, target.subject.clone());
-        let mut series = target.statistics.series(metric);
+        let mut series = target.failures(metric);
         // The day includes other versions and failed attempts, so it can show that something worked, but excuses nothing.
         let day = target.statistics.of_day(metric);
         if baseline(&series).all < MIN_BASELINE && day.part() < FAILING_SHARE {
@@ -94,7 +94,9 @@ pub(super) fn errors(
                     is_expected,
                 );
             }
-        } else if let Some(old) = failed_alike(&series).filter(|_| pool == Subject::AllEndpoints) {
+        } else if let Some(old) = failed_alike(&series)
+            .filter(|_| pool == Subject::AllEndpoints && !target.has_retired_requests())
+        {
             let of = of.clone();
             findings.notes.push(Note::FailsAlike { of, new, old });
         }
@@ -206,11 +208,12 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
                 all: count(cells, counts),
             }
         };
-        let all = target.statistics.series(&among(|it| it / 100 == 4));
+        let all = target.failures(&among(|it| it / 100 == 4));
         let passed_on = of_admitted(|it| it / 100 == 4);
         let floor = cold_floor(target, &passed_on);
         let found = [
-            (target.statistics.series(&passed_on))
+            target
+                .failures(&passed_on)
                 .assess(Threshold { floor, ..threshold }, findings.context),
             (target.statistics.series(&among(is_rejection))).assess(threshold, findings.context),
         ];

@@ -37,6 +37,8 @@ pub(super) struct Target<'a> {
     pub impact: EndpointImpact,
     /// The path and method of the endpoint itself, or of the backend's callers that the change touches most.
     pub endpoints: Vec<(&'a str, &'a str)>,
+    /// The paths, or the keys of the backends, whose requests it gets because of a declared removal.
+    retired: Vec<String>,
 }
 
 /// Reads one share from a series.
@@ -223,11 +225,8 @@ impl<'a> Statistics<'a> {
 impl<'a> Target<'a> {
     /// The endpoints that are not excluded, the busiest first.
     pub fn endpoints(case: &Case<'a>) -> Vec<Self> {
-        let options = case.options;
-        let is_excused = |path: &str, method: &str| {
-            case.rollout.how.removals_confirmed
-                || options.expects(FindingKind::Removed, Some((method, path)))
-        };
+        let is_excused = |path: &str, method: &str| case.excuses_removal(path, method);
+        let retired = retired_endpoints(case);
         let removed = case.impact.0.iter().filter(|it| it.1.is_removed);
         let excused: Vec<_> = removed
             .map(|((path, method), _)| is_excused(path, method))
@@ -252,6 +251,11 @@ impl<'a> Target<'a> {
                 },
                 impact: impact.clone(),
                 endpoints: vec![(path, method)],
+                retired: (retired
+                    .iter()
+                    .filter(|it| it.wider == path && it.method == method))
+                .map(|it| it.path.to_owned())
+                .collect(),
             })
         });
         let mut targets: Vec<_> = targets.collect();
@@ -261,7 +265,7 @@ impl<'a> Target<'a> {
 
     /// The backends, without those whose failures belong to excluded endpoints.
     pub fn backends(case: &Case<'a>) -> Vec<Self> {
-        let callers = case.impact.callers();
+        let (callers, retired) = (case.impact.callers(), retired_endpoints(case));
         let all = Statistics::collect(case, Kind::Backend);
         let by_key = all.iter().map(|(name, it)| (backend_key(name.1), it));
         let by_key: BTreeMap<_, _> = by_key.collect();
@@ -286,7 +290,15 @@ impl<'a> Target<'a> {
                     ..EndpointImpact::default()
                 }
             };
+            let retired = retired
+                .iter()
+                .filter(|it| endpoints.contains(&(it.wider, it.method)));
+            let retired = retired.flat_map(|it| &case.impact.of(it.path, it.method).backends);
+            let retired = retired
+                .map(|it| backend_key(it))
+                .filter(|it| *it != backend_key(pattern));
             Self {
+                retired: retired.collect(),
                 subject: Subject::Backend(pattern.into()),
                 statistics,
                 impact,
@@ -296,6 +308,28 @@ impl<'a> Target<'a> {
         let judged =
             targets.filter(|it| !it.is_excused(|path, method| case.excludes(path, method)));
         judged.collect()
+    }
+
+    /// A share of failures. The requests for an endpoint whose removal is declared are meant to fail, and the switched nodes
+    /// count them under the wider route that gets them. So they count as failures in its baselines too.
+    pub fn failures(&self, metric: Metric<'_>) -> Series {
+        self.statistics.series(&|cells| {
+            let share = metric(cells);
+            let is_retired = |name: &String| match cells.kind {
+                Kind::Backend => *name == backend_key(cells.second),
+                _ => name == cells.first,
+            };
+            let some = if self.retired.iter().any(is_retired) {
+                share.all
+            } else {
+                share.some
+            };
+            Share { some, ..share }
+        })
+    }
+
+    pub fn has_retired_requests(&self) -> bool {
+        !self.retired.is_empty()
     }
 
     /// A backend's calls are not counted by caller. So one caller's excuse must not cover a change to another.
@@ -329,6 +363,27 @@ impl<'a> Target<'a> {
             || accepted.iter().any(covers_target)
             || self.is_excused(is_named)
     }
+}
+
+/// An endpoint whose removal is declared, and the route that was there before and now gets its requests.
+struct RetiredEndpoint<'a> {
+    path: &'a str,
+    method: &'a str,
+    wider: &'a str,
+}
+
+fn retired_endpoints<'a>(case: &Case<'a>) -> Vec<RetiredEndpoint<'a>> {
+    let retired = case.impact.0.iter().filter_map(|((path, method), impact)| {
+        let wider = impact.also_counts_for.as_deref()?;
+        let is_retired =
+            impact.is_removed && !impact.is_replaced && case.excuses_removal(path, method);
+        is_retired.then_some(RetiredEndpoint {
+            path,
+            method,
+            wider,
+        })
+    });
+    retired.collect()
 }
 
 /// The callers that would be the cause if a backend began to fail: those with other backends, else the changed ones, else all.

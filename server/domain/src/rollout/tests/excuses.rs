@@ -86,3 +86,47 @@ fn waiting_for_a_repaired_backend_is_no_slowdown() {
         assert_eq!(outcome(impact, JudgeOptions::default(), traffic), phase);
     }
 }
+
+#[test]
+fn a_raised_timeout_is_no_slowdown() {
+    for (status_before, phase) in [(500, Phase::Complete), (200, Phase::RolledBack)] {
+        let traffic = [(status_before, 1_000.0), (200, 2_500.0)].map(|(status, ms)| Traffic {
+            answers: vec![("/orders", 200, 185, 10.0), ("/orders", status, 15, ms)],
+            ..Traffic::good()
+        });
+        let impact = sharing_a_backend([CHANGED, UNCHANGED]);
+        assert_eq!(outcome(impact, JudgeOptions::default(), traffic), phase);
+    }
+}
+
+#[test]
+fn a_declared_removal_excuses_its_own_share_of_a_wider_route_s_failures() {
+    for status in [404, 500] {
+        for (is_replaced, failures, phase) in [
+            (false, 40, Phase::Complete),
+            (false, 120, Phase::RolledBack),
+            (true, 40, Phase::RolledBack),
+        ] {
+            let removed = EndpointImpact {
+                is_changed: true,
+                is_removed: true,
+                is_replaced,
+                backends: vec!["/profile".into()],
+                also_counts_for: Some("/users".into()),
+                ..EndpointImpact::default()
+            };
+            let mut impact = sharing_a_backend([UNCHANGED, CHANGED]);
+            impact.0.insert(("/me".into(), "GET".into()), removed);
+            let before = Traffic::of(&[("/users", 200, 160), ("/me", 200, 40)]);
+            let after = Traffic::of(&[
+                ("/users", 200, 200 - failures),
+                ("/users", status, failures),
+            ]);
+            let found = outcome(impact, expecting("removed:/me"), [before, after]);
+            assert_eq!(
+                found, phase,
+                "{failures} times {status}, replaced: {is_replaced}"
+            );
+        }
+    }
+}
