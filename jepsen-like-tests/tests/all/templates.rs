@@ -239,6 +239,27 @@ async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() 
     let output = copy.config("publish --output json", &[], 0).await?;
     ensure!(output.contains("\"unchanged\": true"), "{output}");
 
+    let (edited, plain) = (
+        Repository::new(&staged, "edited"),
+        Repository::new(&staged, "plain"),
+    );
+    let mut document = staged.get("/v1/fleets/default/versions/2").await?["document"].take();
+    document["name"] = "a hotfix".into();
+    edited.write("krakend.json", &document.to_string())?;
+    staged
+        .run(
+            &format!(
+                "config publish {}/krakend.json --wait",
+                edited.dir.display()
+            ),
+            0,
+        )
+        .await?;
+    staged
+        .run(&format!("config export --dir {}", plain.dir.display()), 0)
+        .await?;
+    ensure!(contains(&plain.dir, "a hotfix")? && !contains(&plain.dir, "{{")?);
+
     copy.write_main("", "{{ .limits.name }}")?;
     let output = copy.config("publish", &[], 1).await?;
     ensure!(output.contains("<no value>"), "{output}");

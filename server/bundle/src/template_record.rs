@@ -25,6 +25,9 @@ pub struct TemplateRecord {
     /// Variables printed without `quote` or `toJson`. KrakenD pastes their values into the JSON text, so `\n` is a line break.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unquoted_variables: BTreeSet<String>,
+    /// The [`crate::preview_digest`] of the rendered document. A version with another one was edited after rendering.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rendered_sha256: Option<String>,
 }
 
 impl TemplateRecord {

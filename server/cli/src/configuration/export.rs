@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
-use krakend_bundle::{KEY, Manifest, inside};
+use krakend_bundle::{FileRef, KEY, Manifest, TemplateRecord, inside, preview_digest};
 use krakend_document::Format;
 use krakend_log::tell;
 use serde_json::Value;
@@ -62,6 +62,23 @@ fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn download(client: &ApiClient, fleet: &str, file: &FileRef) -> anyhow::Result<Vec<u8>> {
+    let ask = Ask {
+        path: format!("/v1/fleets/{}/files/{}", encode(fleet), file.sha256),
+        ..Ask::default()
+    };
+    client.ask(ask).await
+}
+
+/// Whether the document is no longer the rendering of its template, as after an edit in the dashboard or `config adopt`.
+fn is_edited(document: &[u8], record: &[u8]) -> bool {
+    let record: TemplateRecord = serde_json::from_slice(record).unwrap_or_default();
+    let document = serde_json::from_slice(document).unwrap_or_default();
+    record
+        .rendered_sha256
+        .is_some_and(|it| it != preview_digest(&document))
+}
+
 /// Writes a version as the directory that it could be published from. The flags which that takes.
 async fn write_directory(
     client: &ApiClient,
@@ -75,16 +92,23 @@ async fn write_directory(
         "{} is not empty: name a new directory",
         dir.display()
     );
-    let manifest = Manifest::of(document).map_err(|why| anyhow!(why))?;
+    let mut manifest = Manifest::of(document).map_err(|why| anyhow!(why))?;
     let mut all: Vec<(PathBuf, Vec<u8>)> = Vec::new();
+    let sources = manifest.as_ref().map(|it| &it.sources);
+    let is_edited = match sources.and_then(|it| it.get(TemplateRecord::FILE)) {
+        Some(record) => is_edited(document, &download(client, fleet, record).await?),
+        None => false,
+    };
+    if let Some(manifest) = manifest.as_mut().filter(|_| is_edited) {
+        manifest.sources.clear();
+        tell!(
+            "this version was edited after its template was rendered, so it is exported as a plain document; export the version that was published from the template to get that"
+        );
+    }
     for (name, file) in manifest.iter().flat_map(Manifest::all) {
         let path = inside(name)
             .with_context(|| format!("the version's file {name:?} leads out of its directory"))?;
-        let ask = Ask {
-            path: format!("/v1/fleets/{}/files/{}", encode(fleet), file.sha256),
-            ..Ask::default()
-        };
-        all.push((dir.join(path), client.ask(ask).await?));
+        all.push((dir.join(path), download(client, fleet, file).await?));
     }
     match &manifest {
         None => all.push((dir.join(MAIN[1]), document.into())),

@@ -99,6 +99,9 @@ impl TemplateRequest<'_> {
             layout: flexible.layout().clone(),
             allow_warnings: self.allows_gaps,
             unquoted_variables: previewer.unquoted(),
+            rendered_sha256: serde_json::from_str(&preview.document)
+                .ok()
+                .map(|it| preview_digest(&it)),
         };
         let record = format!("{:#}\n", serde_json::to_value(record)?);
         sources.insert(TemplateRecord::FILE.into(), record);

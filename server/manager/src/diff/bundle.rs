@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use krakend_api::{ChangeKind, ConfigurationChange};
-use krakend_bundle::KEY;
+use krakend_bundle::{KEY, TemplateRecord};
 use serde_json::Value;
 
 const PARTS: [(&str, &str); 4] = [
@@ -18,7 +18,11 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
     for (part, word) in PARTS {
         let (old, new) = (&old[KEY][part], &new[KEY][part]);
         let names = [old, new].into_iter().filter_map(Value::as_object);
-        for name in names.flat_map(|it| it.keys()).collect::<BTreeSet<_>>() {
+        for name in names
+            .flat_map(|it| it.keys())
+            .filter(|it| *it != TemplateRecord::FILE)
+            .collect::<BTreeSet<_>>()
+        {
             let told = |it: &Value| match it.get("bytes") {
                 Some(bytes) => format!("{bytes} bytes"),
                 None => it.to_string(),

@@ -27,6 +27,7 @@ pub fn file_diffs(
         let manifest = Manifest::read(&document[KEY]).unwrap_or_default();
         let files = manifest.reviewable(document).into_iter();
         files
+            .filter(|(name, _)| *name != krakend_bundle::TemplateRecord::FILE)
             .filter(|(name, _)| !hides_secrets || !manifest.sources.contains_key(*name))
             .map(|(name, file)| (name.clone(), file.clone()))
             .collect()
