@@ -15,7 +15,7 @@ use crate::{build, golang, krakend, run};
 pub struct BenchArgs {
     /// Passed on: group [--quick] [--json] [--seconds-each N] [--kills N] [--nodes N] [--to leader|each] [--dir DIR], nodes [--nodes N]
     /// [--kept-h N] [--rest-s N] [--no-gossip] [--json] [--dir DIR], gossip [--quick] [--hour-of N] [--json] [--seed N], statistics [--nodes N] [--endpoints N] [--days N]
-    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N], judge [--seed N] [--rollouts N] [--json], --help
+    /// [--json], gateway [--quick] [--json] [--row NAME] [--server NAME] [--connections N] [--other-node FILE], soak [--seconds N], judge [--seed N] [--rollouts N] [--json], --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
@@ -33,7 +33,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         return help(&args.arguments);
     }
     let peer = match what {
-        "nodes" | "statistics" | "gateway" => None,
+        "nodes" | "statistics" | "gateway" | "soak" => None,
         "gossip" => Some(peer(
             "memberlist",
             "memberlist to compare with",
@@ -43,7 +43,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
     };
     match what {
         "gossip" | "statistics" => build::optimised(&["krakend-bench"])?,
-        "gateway" => build::optimised(&["krakend-bench", "krakend-node"])?,
+        "gateway" | "soak" => build::optimised(&["krakend-bench", "krakend-node"])?,
         _ => build::optimised(&build::PACKAGES)?,
     }
     let release = build::optimised_dir()?;
@@ -62,6 +62,11 @@ pub fn run(args: &BenchArgs) -> Result<()> {
         if !args.arguments.iter().any(given) {
             bench.arg("--dir").arg(release.with_file_name("bench"));
         }
+    } else if what == "soak" {
+        bench.arg("--node").arg(release.join("krakend-node"));
+        bench
+            .arg("--dir")
+            .arg(release.with_file_name("bench-gateway"));
     } else if what == "gateway" {
         bench
             .arg("--node")

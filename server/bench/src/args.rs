@@ -34,6 +34,8 @@ pub enum What {
     Statistics(StatisticsArguments),
     /// The embedded gateway beside KrakenD, HAProxy and a bare proxy: requests per second, latency, processor time, memory
     Gateway(GatewayArguments),
+    /// The embedded gateway under slow, stalled and vanishing clients and backends: memory, open files and health
+    Soak(crate::soak::SoakArguments),
     /// Passes requests on, and nothing else
     #[command(hide = true)]
     BareProxy(BareProxyArguments),

@@ -33,6 +33,7 @@ pub mod nodes;
 pub mod peer;
 pub mod process;
 pub mod report;
+pub mod soak;
 pub mod statistics;
 pub mod summary;
 pub mod value;

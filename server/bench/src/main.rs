@@ -14,6 +14,7 @@ async fn main() -> ExitCode {
         What::Bare(arguments) => krakend_bench::bare::serve(&arguments).await,
         What::Fill(arguments) => krakend_bench::nodes::fill(&arguments).await,
         What::Gateway(arguments) => krakend_bench::gateway::run(&arguments).await,
+        What::Soak(arguments) => krakend_bench::soak::run(&arguments).await,
         What::BareProxy(arguments) => krakend_bench::gateway::serve(&arguments).await,
         What::Gossip(arguments) => krakend_bench::gossip::run(&arguments).await,
     };

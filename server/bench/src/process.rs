@@ -145,6 +145,14 @@ impl Members {
     }
 }
 
+impl Members {
+    /// The directory in `/proc` of a member that runs.
+    pub fn proc_dir(&self, member: usize) -> Option<PathBuf> {
+        let pid = pid(self.list.get(member)?.1.as_ref()?)?;
+        Some(format!("/proc/{pid}").into())
+    }
+}
+
 /// Fields 14 and 15 of `/proc/PID/stat`, in the hundredths of a second that Linux counts in.
 fn busy_s(stat: &str) -> Option<f64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);

@@ -22,6 +22,9 @@ pub struct Figures {
     /// Processor time of the server over the whole time.
     #[serde(default)]
     pub cpu_s: f64,
+    /// For the front door, without its KrakenD.
+    #[serde(default)]
+    pub cpu_us_per_request: f64,
     #[serde(default)]
     pub memory_mb: f64,
 }
@@ -32,13 +35,14 @@ impl fmt::Display for Figures {
             per_s,
             p50_ms,
             p99_ms,
-            cpu_s,
+            cpu_s: _,
+            cpu_us_per_request,
             memory_mb,
             errors,
         } = self;
         write!(
             f,
-            "{per_s:>7.0}/s, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, {cpu_s:.1} s busy, {memory_mb:.0} MiB"
+            "{per_s:>7.0}/s, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, {cpu_us_per_request:.1} µs of CPU each, {memory_mb:.0} MiB"
         )?;
         match errors {
             0 => Ok(()),
@@ -110,4 +114,15 @@ pub async fn wait_for(url: &str, token: &str) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     bail!("{url} is not served: {last}")
+}
+
+/// Until it accepts connections. wrk then checks the statuses.
+pub async fn wait_for_port(address: std::net::SocketAddr) -> Result<()> {
+    let connecting = async {
+        while tokio::net::TcpStream::connect(address).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_secs(20), connecting).await;
+    waited.with_context(|| format!("nothing listens on {address}"))
 }

@@ -44,6 +44,9 @@ pub struct GatewayArguments {
     /// The node's program
     #[arg(long)]
     pub node: PathBuf,
+    /// Another build of it, to compare with
+    #[arg(long)]
+    pub other_node: Option<PathBuf>,
     /// A real KrakenD
     #[arg(long)]
     pub krakend: Option<PathBuf>,
@@ -58,9 +61,13 @@ pub struct GatewayArguments {
     pub dir: PathBuf,
 }
 
+/// No-op, with clients that come over TLS.
+const TLS_ROW: &str = "tls";
+
 /// What is asked, by name and path.
-const ROWS: [(&str, &str); 6] = [
+const ROWS: [(&str, &str); 7] = [
     ("no-op", "/no-op"),
+    (TLS_ROW, "/no-op"),
     ("json", "/json"),
     ("merge", "/merge"),
     ("cors", "/cors"),
@@ -122,14 +129,20 @@ async fn turn(
     let (start, address) = server.prepare(arguments, backend, row)?;
     let mut members = Members::new(vec![start]);
     members.start_all()?;
-    let url = format!("http://{address}{path}");
-    load::wait_for(&url, backend.token()).await?;
+    let scheme = if row == TLS_ROW { "https" } else { "http" };
+    let url = format!("{scheme}://{address}{path}");
+    if row == TLS_ROW {
+        load::wait_for_port(address).await?;
+    } else {
+        load::wait_for(&url, backend.token()).await?;
+    }
     // Connections, caches and statistics exist before it counts.
     measure(arguments, backend, &url, 1).await?;
     let busy = members.cpu_s()?;
     let mut figures = measure(arguments, backend, &url, seconds).await?;
     members.expect_running()?;
     figures.cpu_s = members.cpu_s()?.iter().sum::<f64>() - busy.iter().sum::<f64>();
+    figures.cpu_us_per_request = figures.cpu_s * 1e6 / (figures.per_s * f64::from(seconds));
     figures.memory_mb = members.memory_mb()?.iter().sum();
     // The front door ends its KrakenD.
     members.terminate(0).await?;

@@ -57,6 +57,7 @@ impl Row {
                 p99_ms: median(|it| it.p99_ms),
                 errors: 0,
                 cpu_s: median(|it| it.cpu_s),
+                cpu_us_per_request: median(|it| it.cpu_us_per_request),
                 memory_mb: median(|it| it.memory_mb),
             };
             self.servers.insert(server.name, figures);
@@ -75,7 +76,7 @@ impl fmt::Display for Report {
             "to KrakenD",
             "p50 ms",
             "p99 ms",
-            "busy s",
+            "CPU µs each",
             "MiB",
         ]);
         for row in &self.rows {
@@ -93,7 +94,7 @@ impl fmt::Display for Report {
                     ratio.unwrap_or_default(),
                     format!("{:.2}", it.p50_ms),
                     format!("{:.2}", it.p99_ms),
-                    format!("{:.1}", it.cpu_s),
+                    format!("{:.1}", it.cpu_us_per_request),
                     format!("{:.0}", it.memory_mb),
                 ]);
             }

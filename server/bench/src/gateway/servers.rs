@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use super::GatewayArguments;
+use super::{GatewayArguments, TLS_ROW};
 use crate::process::{Members, Start, free_ports, loopback};
 
 /// What the backend answers: a page of records as an API has them.
@@ -84,14 +84,20 @@ pub struct Setup<'s> {
     listen: SocketAddr,
 }
 
-const PROXIES: &[&str] = &["no-op", "json"];
+const PROXIES: &[&str] = &["no-op", TLS_ROW, "json"];
 
 /// In the order of their turns.
-pub static SERVERS: [Server; 5] = [
+pub static SERVERS: [Server; 6] = [
     Server {
         name: "ours",
         rows: &[],
         program: |it| Some(&it.node),
+        configure: |setup| setup.krakends(&["run", "--gateway", "embedded"]),
+    },
+    Server {
+        name: "other",
+        rows: &[],
+        program: |it| it.other_node.as_deref(),
         configure: |setup| setup.krakends(&["run", "--gateway", "embedded"]),
     },
     Server {
@@ -177,7 +183,7 @@ impl Setup<'_> {
             service["security/cors"] =
                 json!({"allow_origins": ["http://example.com"], "allow_methods": ["GET"]});
         }
-        let document = json!({
+        let mut document = json!({
             "version": 3,
             "host": [format!("http://{}", self.backend)],
             "extra_config": service,
@@ -190,6 +196,9 @@ impl Setup<'_> {
                 endpoint("/token", json!({"auth/validator": {"alg": "HS256", "jwk_local_path": keys, "disable_jwk_security": true}})),
             ],
         });
+        if let Some(pem) = self.certificate()? {
+            document["tls"] = json!({"keys": [{"public_key": pem, "private_key": pem}]});
+        }
         let file = self.arguments.dir.join("krakend.json");
         std::fs::write(&file, document.to_string())?;
         let mut all: Vec<String> = arguments.iter().map(|it| (*it).to_owned()).collect();
@@ -198,9 +207,24 @@ impl Setup<'_> {
         Ok(all)
     }
 
+    /// A file with a certificate and its key, in the row for TLS.
+    fn certificate(&self) -> Result<Option<PathBuf>> {
+        if self.row != TLS_ROW {
+            return Ok(None);
+        }
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+        let file = self.arguments.dir.join("tls.pem");
+        std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem())?;
+        Ok(Some(file))
+    }
+
     fn haproxy(&self) -> Result<Vec<String>> {
+        let tls = self
+            .certificate()?
+            .map(|it| format!(" ssl crt {}", it.display()));
+        let tls = tls.unwrap_or_default();
         let text = format!(
-            "global\n  nbthread 2\n  maxconn 4096\ndefaults\n  mode http\n  timeout connect 5s\n  timeout client 30s\n  timeout server 30s\n  http-reuse always\nfrontend in\n  bind {}\n  default_backend out\nbackend out\n  server one {}\n",
+            "global\n  nbthread 2\n  maxconn 4096\ndefaults\n  mode http\n  timeout connect 5s\n  timeout client 30s\n  timeout server 30s\n  http-reuse always\nfrontend in\n  bind {}{tls}\n  default_backend out\nbackend out\n  server one {}\n",
             self.listen, self.backend
         );
         let file = self.arguments.dir.join("haproxy.cfg");
