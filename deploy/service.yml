@@ -93,6 +93,9 @@ seed: 192.168.1.100:7000
 # Seconds for which a client may read nothing of its response.
 #send_timeout_s: 60
 
+# Addresses or networks of the load balancers that speak the PROXY protocol. Default: none.
+#proxy_protocol_from: [10.0.0.0/24]
+
 # The longest pause between two attempts to join, in seconds. Attempts are spread at random below it.
 #retry_max_s: 5
 

@@ -9,6 +9,7 @@ mod debian;
 mod demo;
 mod deploy_lint;
 mod e2e;
+mod fuzz;
 mod golang;
 mod image;
 mod jepsen;
@@ -55,6 +56,8 @@ enum Task {
     Sim(sim::SimArgs),
     /// Build for release and measure against peers: `bench group` for three managers against three etcd members
     Bench(bench::BenchArgs),
+    /// Run the parsers of outside input under libFuzzer; needs a C++ compiler
+    Fuzz(fuzz::FuzzArgs),
     /// Write the API's description, openapi.json, as the code has it
     Openapi,
     /// Run every test, the formatter's and the linter's included
@@ -80,6 +83,7 @@ fn main() -> Result<()> {
         Task::Jepsen(args) => jepsen::run(&args),
         Task::Sim(args) => sim::run(&args),
         Task::Bench(args) => bench::run(&args),
+        Task::Fuzz(args) => fuzz::run(&args),
         Task::Openapi => openapi::run(),
         Task::Test => test::run(),
         Task::E2e(args) => e2e::run(&args),

@@ -38,6 +38,7 @@ mod dashboard_versions;
 mod drop_in;
 mod embedded;
 mod exactly_once;
+mod failover;
 mod faults;
 mod following;
 mod fresh;

@@ -50,8 +50,8 @@ pub use manager::{
 };
 pub use measurements::{ManagerBehind, Measurements};
 pub use node::{
-    FormerNode, GatewayKind, LogLevel, ManagerLog, Node, NodeGossip, NodeList, NodeLog,
-    NodeLogLine, NodeMove, NodeRestart, NodeState,
+    EjectedHost, FormerNode, GatewayKind, LogLevel, ManagerLog, Node, NodeGossip, NodeList,
+    NodeLog, NodeLogLine, NodeMove, NodeRestart, NodeState,
 };
 pub use policy::{
     FleetPolicy, Freeze, FreezeRequest, OnFailure, RolloutPolicy, RolloutPreview, RolloutRules,

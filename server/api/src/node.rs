@@ -24,6 +24,17 @@ pub enum GatewayKind {
     Embedded,
 }
 
+/// A backend host that a node has ejected because it fails.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct EjectedHost {
+    /// As in the statistics, such as `http://10.0.0.1:8000`.
+    pub host: String,
+    /// The failure that ejected it, in words.
+    pub reason: String,
+    pub since: String,
+}
+
 /// One node of a fleet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -58,6 +69,9 @@ pub struct Node {
     /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set. Empty below feature level 12.
     #[serde(default)]
     pub overrides: BTreeMap<String, String>,
+    /// The backend hosts that its embedded gateway sends no requests to, at most 64. Empty below feature level 12.
+    #[serde(default)]
+    pub ejected_hosts: Vec<EjectedHost>,
     /// What this node is to serve. During a staged rollout it differs from node to node.
     pub desired_version: Option<u64>,
     pub applied_version: Option<u64>,

@@ -60,7 +60,7 @@ pub use node::{
     AppliedVersion, FormerNode, GatewayKind, NodeMove, NodeNote, NodeRecord, NodeState, Refusal,
     Seat,
 };
-pub use node_profile::{Capability, NodeProfile, PROFILE_LEVEL};
+pub use node_profile::{Capability, EjectedHost, MAX_EJECTED_HOSTS, NodeProfile, PROFILE_LEVEL};
 pub use operation::{DrainOrder, Draining, FileDrift};
 pub use outcome::{Applied, Outcome, Rejected};
 pub use record::{RecordError, RecordKey};

@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 /// The feature level from which profiles are stored, and versions may need a capability that only profiles can show.
 pub const PROFILE_LEVEL: u32 = 12;
 
-/// A node's capabilities and overrides.
+/// Of one node's profile.
+pub const MAX_EJECTED_HOSTS: usize = 64;
+
+/// A node's capabilities, overrides and ejected backend hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProfile {
     /// [`Capability::name`]s. They are stored as text, because a newer node may announce names that this program does not know.
@@ -16,6 +19,16 @@ pub struct NodeProfile {
     pub overrides: BTreeMap<String, String>,
     /// The node does not come back once it has stopped, like a pod.
     pub ephemeral: bool,
+    pub ejected_hosts: Vec<EjectedHost>,
+}
+
+/// A backend host that a node sends no requests to, because it fails.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EjectedHost {
+    pub host: String,
+    pub reason: String,
+    /// By the node's clock.
+    pub since_ms: crate::Millis,
 }
 
 /// Something that a version can need of a node, and that nodes of release 0.1 lack.
@@ -29,14 +42,26 @@ pub enum Capability {
     GraphQl,
     /// Its embedded gateway has Martian's `header.Id`.
     MartianHeaderId,
+    /// Its embedded gateway has wildcard routes and the catch-all.
+    Wildcards,
+    /// Its embedded gateway relays WebSockets.
+    WebSockets,
+    /// Its embedded gateway has `modifier/response-headers`.
+    ResponseHeaders,
+    /// Its embedded gateway has `krakend-node/failover`.
+    Failover,
 }
 
 impl Capability {
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 8] = [
         Self::Syntax4,
         Self::Templates,
         Self::GraphQl,
         Self::MartianHeaderId,
+        Self::Wildcards,
+        Self::WebSockets,
+        Self::ResponseHeaders,
+        Self::Failover,
     ];
 
     /// The stable name in sessions and in the API.
@@ -46,6 +71,10 @@ impl Capability {
             Self::Templates => "templates",
             Self::GraphQl => "graphql",
             Self::MartianHeaderId => "martian-header-id",
+            Self::Wildcards => "wildcards",
+            Self::WebSockets => "websockets",
+            Self::ResponseHeaders => "response-headers",
+            Self::Failover => "failover",
         }
     }
 
@@ -56,11 +85,15 @@ impl Capability {
             Self::Templates => "a template that each node renders",
             Self::GraphQl => "backend/graphql",
             Self::MartianHeaderId => "Martian's header.Id",
+            Self::Wildcards => "a wildcard route",
+            Self::WebSockets => "WebSockets",
+            Self::ResponseHeaders => "modifier/response-headers",
+            Self::Failover => "krakend-node/failover",
         }
     }
 
-    /// Whether only the embedded gateway needs it; a real KrakenD has the feature itself.
+    /// Whether only the embedded gateway needs it; with a real KrakenD, the node has no part in the feature.
     pub fn is_embedded_only(self) -> bool {
-        matches!(self, Self::GraphQl | Self::MartianHeaderId)
+        !matches!(self, Self::Syntax4 | Self::Templates)
     }
 }

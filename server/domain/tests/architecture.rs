@@ -32,7 +32,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
 
 /// Folder and names of the dependencies of each crate, dev-dependencies left out.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
-    const CRATES: [&str; 25] = [
+    const CRATES: [&str; 26] = [
         "server/domain",
         "server/api",
         "server/log",
@@ -54,6 +54,7 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         "server/manager",
         "server/bench",
         "server/judge-bench",
+        "server/fuzz",
         "server/test-ports",
         "web",
         "jepsen-like-tests",
@@ -116,6 +117,7 @@ fn a_crate_depends_on_lower_floors_only() {
         ("server/raft", 2),
         ("server/node", 2),
         ("server/manager", 3),
+        ("server/fuzz", 3),
         ("server/judge-bench", 3),
     ]);
     for (folder, names) in dependencies() {

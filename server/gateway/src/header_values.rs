@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use http::header::{AsHeaderName, HeaderMap, HeaderValue};
+use http::header::{AsHeaderName, CONTENT_TYPE, HeaderMap, HeaderValue};
 
 /// The value as text. Bytes that are not UTF-8 become U+FFFD.
 pub fn text(value: &HeaderValue) -> Cow<'_, str> {
@@ -23,6 +23,17 @@ pub fn items(
     let lines = headers.get_all(name).into_iter();
     let items = lines.flat_map(move |line| line.as_bytes().split(move |byte| *byte == separator));
     items.map(<[u8]>::trim_ascii)
+}
+
+/// Whether a comma-separated list has this token, in any case.
+pub fn has_token(headers: &HeaderMap, name: impl AsHeaderName, token: &str) -> bool {
+    items(headers, name, b',').any(|it| it.eq_ignore_ascii_case(token.as_bytes()))
+}
+
+/// Whether a response is a stream of server-sent events.
+pub fn is_event_stream(headers: &HeaderMap) -> bool {
+    let media_type = items(headers, CONTENT_TYPE, b';').next();
+    media_type.is_some_and(|it| it.eq_ignore_ascii_case(b"text/event-stream"))
 }
 
 /// A copy that does not keep the whole head alive which the value was parsed from.

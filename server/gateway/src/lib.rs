@@ -17,26 +17,27 @@ mod json;
 mod layers;
 mod memory_budget;
 mod offload;
+pub mod parsers;
 mod server;
 mod statistics;
 mod tls;
 
 pub use config::{
-    AllowList, Backend, ClientIpRules, Encoding, Endpoint, Finding, Heard, MAX_DOCUMENT_BYTES,
-    OutputEncoding, Report, ServiceConfig, Severity, Strictness, Summary, as_krakend_reads, check,
-    check_files, examine, examine_before_krakend, is_root_key, parse, parse_duration, parse_routes,
-    unprotected,
+    AllowList, Backend, CATCH_ALL, ClientIpRules, Encoding, Endpoint, Finding, Heard,
+    MAX_DOCUMENT_BYTES, OutputEncoding, Report, ServiceConfig, Severity, Strictness, Summary,
+    as_krakend_reads, check, check_files, examine, examine_before_krakend, health_route,
+    is_root_key, may_have_wildcards, parse, parse_duration, parse_routes, unprotected,
 };
 pub use engine::{
-    Answering, ApplyError, Body, BodyError, Engine, ExchangeError, GATEWAY_VERSION, Pool,
-    RouteTable, Sent, gateway_version, remove_connection_options,
+    Answering, ApplyError, Body, BodyError, EjectedHost, Engine, ExchangeError, GATEWAY_VERSION,
+    Pool, RouteTable, Sent, gateway_version, open_websockets, remove_connection_options,
 };
 pub use krakend_document::Syntax;
 pub use layers::{LOG_TARGET, RevokeError};
 pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{
-    BindError, ConnectionLimits, Drained, Handler, Incoming, Port, Server, TlsSettings, dual_stack,
-    listen,
+    BindError, ConnectionLimits, Drained, Handler, Incoming, Port, Server, TlsSettings,
+    TrustedNetwork, dual_stack, listen,
 };
 pub use statistics::{
     BackendStatistics, EndpointStatistics, MAX_SERIES, NO_ROUTE, OTHER, Statistics,

@@ -43,8 +43,8 @@ pub fn buffered_bytes() -> usize {
 /// A setting that a single message exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExceededLimit {
-    setting: &'static str,
-    bytes: usize,
+    pub(crate) setting: &'static str,
+    pub(crate) bytes: usize,
 }
 
 impl fmt::Display for ExceededLimit {

@@ -87,6 +87,20 @@ pub fn page(board: &StatusBoard) -> String {
         "Memory of requests that counts against max_buffer_bytes.",
         krakend_gateway::buffered_bytes() as u64,
     );
+    page.gauge(
+        "open_websockets",
+        "WebSockets that the embedded gateway relays.",
+        krakend_gateway::open_websockets(),
+    );
+    let ejected = board.runtime.ejected_hosts().into_iter();
+    // JSON escapes the same characters as a label's value must.
+    let ejected = ejected.map(|it| (format!("{{host={}}}", Value::from(it.host)), 1));
+    page.family(
+        "backend_host_ejected",
+        "gauge",
+        "1 for each backend host that gets no requests because it fails.",
+        ejected,
+    );
     let one_of = |label: &'static str, all: &'static [&'static str], is: &Value| {
         let is = is.as_str().unwrap_or_default().to_owned();
         all.iter()

@@ -360,6 +360,9 @@ async fn start_gateway(
     options.revocations = Some(store.path("revoked-tokens"));
     options.drain_timeout = settings.shutdown_grace;
     options.connection_limits = settings.limits.install();
+    options
+        .proxy_protocol_from
+        .clone_from(&settings.proxy_protocol_from);
     // Without seeds, the node exits if its file does not come to serve.
     options.queues_until_configured = local.is_some() && settings.seeds.is_empty();
     if settings.listen.is_none() {

@@ -168,6 +168,7 @@ pub(crate) mod tests {
             capabilities: Vec::new(),
             ephemeral: false,
             overrides: std::collections::BTreeMap::new(),
+            ejected_hosts: Vec::new(),
             desired_version: Some(1),
             applied_version: Some(1),
             applied_digest: None,

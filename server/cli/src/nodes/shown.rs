@@ -53,6 +53,12 @@ pub fn shown(node: &api::Node) -> String {
         "Overrides",
         Some(overrides.join(", ")).filter(|it| !it.is_empty()),
     );
+    for it in &node.ejected_hosts {
+        add(
+            "Ejected",
+            Some(format!("{} since {}: {}", it.host, it.since, it.reason)),
+        );
+    }
     let ready = node
         .ready
         .map(|ready| if ready { "yes" } else { "no" }.to_owned());

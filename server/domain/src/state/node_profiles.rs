@@ -14,6 +14,14 @@ impl ClusterState {
         self.node_profile(node).is_some_and(|it| it.ephemeral)
     }
 
+    /// Empty for a node that is not active, whose last report may be long out of date.
+    pub fn ejected_hosts(&self, node: &NodeRecord) -> &[crate::EjectedHost] {
+        let profile = self
+            .node_profile(node.id)
+            .filter(|_| node.state == crate::NodeState::Active);
+        profile.map_or(&[], |it| &it.ejected_hosts)
+    }
+
     /// No profile is stored below its feature level. Then the program's version decides.
     pub fn has_capability(&self, node: &NodeRecord, capability: Capability) -> bool {
         match self.node_profile(node.id) {

@@ -10,6 +10,7 @@ use super::service::Inherited;
 use super::token_rules;
 use super::unfilled::variable_in;
 use super::walk::{Object, Walk};
+use super::websocket;
 use crate::layers::{Level, proxy_sequential};
 
 const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
@@ -34,6 +35,7 @@ pub fn read(
     }
     let discovery = read_discovery(walk, object, inherited);
     let method = object.text("method");
+    let forwards_method = method.is_none() && endpoint.is_catch_all();
     let method = method.map_or_else(|| endpoint.method.clone(), |method| method.to_uppercase());
     let invalid = format!("{method:?} is not a valid backend method");
     if method == "CONNECT" {
@@ -46,14 +48,16 @@ pub fn read(
         let message = format!("{invalid}, so every request fails; use one such as GET or POST");
         walk.warn_at_value("bad-method", object.near("method"), message);
     }
-    Backend {
+    let is_websocket = websocket::is_direct(endpoint);
+    let mut backend = Backend {
         url_pattern: read_url_pattern(walk, object, endpoint, inherited),
         hosts: match &discovery {
             Some(_) => Vec::new(),
-            None => read_own_hosts(walk, object, inherited),
+            None => read_own_hosts(walk, object, inherited, is_websocket),
         },
         discovery,
         method,
+        forwards_method,
         encoding: read_encoding(walk, object, endpoint),
         is_collection: object.boolean("is_collection"),
         target: object.string("target").unwrap_or_default(),
@@ -64,7 +68,11 @@ pub fn read(
         input_headers: read_narrower(walk, object, "input_headers"),
         input_query_strings: read_narrower(walk, object, "input_query_strings"),
         extra,
+    };
+    if is_websocket {
+        websocket::adapt_backend(&mut backend);
     }
+    backend
 }
 
 /// What a backend gets of that which its endpoint lets through.
@@ -158,10 +166,15 @@ fn read_url_pattern(
     pattern
 }
 
-fn read_own_hosts(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Vec<String> {
+fn read_own_hosts(
+    walk: &mut Walk,
+    object: &Object<'_>,
+    inherited: &Inherited,
+    is_websocket: bool,
+) -> Vec<String> {
     if !object.array("host").is_empty() {
         return match object.boolean("disable_host_sanitize") {
-            true => read_verbatim_hosts(walk, object),
+            true => read_verbatim_hosts(walk, object, is_websocket),
             false => read_hosts(walk, object),
         };
     }
@@ -181,6 +194,7 @@ pub fn read_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
         let Some(host) = clean_host(&written) else {
             let why = match variable {
                 Some(variable) => format!("has {}", variable.message()),
+                None if written.starts_with("ws://") || written.starts_with("wss://") => "needs \"disable_host_sanitize\": true in its backend".to_owned(),
                 None if has_short_port(&written) => "has a one-digit port, which KrakenD refuses; use another, or add \"disable_host_sanitize\": true to the backend".to_owned(),
                 None => NO_ADDRESS.to_owned(),
             };
@@ -204,8 +218,11 @@ pub fn read_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
     hosts
 }
 
-fn read_verbatim_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
-    let hosts = object.strings("host");
+fn read_verbatim_hosts(walk: &mut Walk, object: &Object<'_>, is_websocket: bool) -> Vec<String> {
+    let mut hosts = object.strings("host");
+    if is_websocket {
+        hosts.iter_mut().for_each(websocket::use_http_scheme);
+    }
     for (index, written) in hosts.iter().enumerate() {
         let variable = variable_in(written);
         // Other backends than HTTP servers name theirs otherwise, such as amqp://…

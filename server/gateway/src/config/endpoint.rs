@@ -4,11 +4,11 @@ use serde_json::Value;
 
 use super::judge::Message;
 use super::levels::ENDPOINT;
-use super::model::{AllowList, Encoding, Endpoint, OutputEncoding};
+use super::model::{AllowList, CATCH_ALL, Encoding, Endpoint, OutputEncoding};
 use super::paths::{Flaw, flaw};
 use super::service::Inherited;
 use super::walk::{Object, Walk};
-use super::{backend, extra, response_filters, routes, token_rules};
+use super::{backend, extra, response_filters, routes, token_rules, websocket};
 use crate::layers::{Level, proxy};
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
@@ -37,6 +37,7 @@ pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Opti
         // The router never sees the path of a skipped endpoint.
         Some(Flaw::Unroutable(_) | Flaw::Odd(_)) if !is_routed => {}
         Some(flaw) => report_path(walk, object.near("endpoint"), &path, flaw),
+        None if is_routed => check_edition(walk, object, &path),
         None => {}
     }
     let timeout = walk
@@ -60,9 +61,33 @@ pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Opti
         endpoint: path,
         extra,
     };
+    if endpoint.is_catch_all() {
+        endpoint.output_encoding = OutputEncoding::NoOp;
+        for list in [
+            &mut endpoint.input_headers,
+            &mut endpoint.input_query_strings,
+        ] {
+            if *list == AllowList::Unset {
+                *list = AllowList::All;
+            }
+        }
+    }
+    websocket::adapt_endpoint(walk, object, &mut endpoint);
     read_backends(walk, object, inherited, &mut endpoint);
     response_filters::check_endpoint(walk, object, &endpoint);
     is_routed.then_some(endpoint)
+}
+
+fn check_edition(walk: &mut Walk, object: &Object<'_>, path: &str) {
+    let in_krakend = if path == CATCH_ALL {
+        "is an ordinary path in KrakenD CE, and the catch-all in the Enterprise edition"
+    } else if path.ends_with('*') {
+        "ends in a wildcard, a feature of the Enterprise edition of KrakenD: KrakenD CE exits at startup"
+    } else {
+        return;
+    };
+    let message = Message::about(in_krakend, format!("the path {path} {in_krakend}"));
+    walk.needs_embedded("bad-path", object.near("endpoint"), message);
 }
 
 fn read_concurrent_calls(walk: &mut Walk, object: &Object<'_>) -> usize {

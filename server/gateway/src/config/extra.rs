@@ -105,6 +105,7 @@ fn report(walk: &mut Walk, pointer: String, note: Note) {
             walk.findings.mark_unknown_option(pointer.clone());
             walk.aside("option", pointer, message)
         }
+        Weight::NeedsEmbedded => walk.needs_embedded("doubtful-option", pointer, message.into()),
         Weight::MissingFile => walk.warn_at_value("missing-file", pointer, message),
     }
 }

@@ -64,9 +64,11 @@ fn report(walk: &mut Walk, base: &str, notes: Notes) {
             Weight::Broken | Weight::Error | Weight::Lack => {
                 walk.error("bad-file", pointer, note.message)
             }
-            Weight::Ignored | Weight::Doubt | Weight::Warning | Weight::UnknownOption => {
-                walk.warn_at_value("bad-file", pointer, note.message)
-            }
+            Weight::Ignored
+            | Weight::Doubt
+            | Weight::Warning
+            | Weight::UnknownOption
+            | Weight::NeedsEmbedded => walk.warn_at_value("bad-file", pointer, note.message),
         }
     }
 }

@@ -107,7 +107,7 @@ subject: String::new(),
         kinds.for_each(change);
     }
 
-    fn add(&mut self, finding: Finding) {
+    pub(super) fn add(&mut self, finding: Finding) {
         let place = |it: &Finding| (it.line, it.column, it.severity);
         let at = self
             .findings

@@ -84,7 +84,7 @@ impl Walk {
     /// What only a real KrakenD refuses.
     pub fn real_only(&mut self, code: &'static str, pointer: String, message: impl Into<Message>) {
         let severity = match self.strictness {
-            Strictness::Strict => Severity::Warning,
+            Strictness::Strict | Strictness::Mixed => Severity::Warning,
             Strictness::Lenient => Severity::Error,
         };
         self.push((severity, code), pointer, false, message.into());
@@ -92,7 +92,7 @@ impl Walk {
 
     /// What only who runs the embedded engine should know.
     pub fn aside(&mut self, code: &'static str, pointer: String, message: impl Into<Message>) {
-        if self.strictness == Strictness::Strict {
+        if !self.is_lenient() {
             self.warn(code, pointer, message);
         }
     }
@@ -106,7 +106,7 @@ impl Walk {
     ) {
         let message = message.into();
         match self.strictness {
-            Strictness::Strict => self.doubtful(code, pointer, message),
+            Strictness::Strict | Strictness::Mixed => self.doubtful(code, pointer, message),
             Strictness::Lenient => self.keep_from_engine(&message.text),
         }
     }
@@ -116,6 +116,17 @@ impl Walk {
         let message = message.into();
         self.keep_from_engine(&message.text);
         self.strict_key(code, pointer, message);
+    }
+
+    /// Warns a fleet with KrakenDs of a feature that only the embedded gateway has. `in_krakend` says what KrakenD does with it.
+    pub fn needs_embedded(&mut self, code: &'static str, pointer: String, in_krakend: Message) {
+        if self.strictness != Strictness::Strict {
+            let text = format!(
+                "{}; it needs the embedded gateway (`fleets gateway embedded`)",
+                in_krakend.text
+            );
+            self.warn(code, pointer, Message { text, ..in_krakend });
+        }
     }
 
     fn keep_from_engine(&mut self, why: &str) {
@@ -130,7 +141,7 @@ impl Walk {
 
     fn severity(&self) -> Severity {
         match self.strictness {
-            Strictness::Strict => Severity::Error,
+            Strictness::Strict | Strictness::Mixed => Severity::Error,
             Strictness::Lenient => Severity::Warning,
         }
     }

@@ -262,8 +262,9 @@ pub static ROUTER: Level = Level {
         key("use_h2c", Flag, Full),
         key("error_body", Object(&ERROR_BODY), Full),
         key("decompress_gzip", Flag, Support::Enterprise),
-        key("disable_gzip", Flag, Support::Enterprise),
-        key("max_payload", Number, Support::Enterprise),
+        key("disable_gzip", Flag, Full),
+        key("gzip_profile", Text, Full),
+        key("max_payload", Number, Full),
     ],
 };
 

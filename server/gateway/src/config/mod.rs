@@ -7,6 +7,7 @@ mod duplicate_parser;
 mod duplicates;
 mod duration;
 mod endpoint;
+mod exposed_routes;
 mod extra;
 mod files;
 mod findings;
@@ -32,6 +33,7 @@ mod token_rules;
 mod transport;
 mod unfilled;
 mod walk;
+mod websocket;
 
 #[cfg(test)]
 mod tests;
@@ -40,17 +42,20 @@ pub(crate) use nearest::did_you_mean;
 pub(crate) use paths::{Piece, UrlPattern, placeholder};
 pub(crate) use routes::{MAX_PARAMETERS, parameter_count};
 pub(crate) use transport::{ClientTls, Transport};
+pub(crate) use walk::is_inert;
 
 pub use client_ip::ClientIpRules;
 pub use convert::as_krakend_reads;
 pub use duration::{nanoseconds, parse_duration};
+pub use exposed_routes::may_have_wildcards;
 pub use files::check_files;
 pub use heard::Heard;
 pub use model::{
-    AllowList, Backend, Discovery, Encoding, Endpoint, Extra, OutputEncoding, RouterOptions,
-    ServiceConfig,
+    AllowList, Backend, CATCH_ALL, Discovery, Encoding, Endpoint, Extra, GzipProfile,
+    OutputEncoding, RouterOptions, ServiceConfig,
 };
 pub use report::{Finding, Report, Severity, Strictness, Summary};
+pub use router::health_route;
 pub use source::MAX_DOCUMENT_BYTES;
 
 use std::collections::BTreeSet;
@@ -102,9 +107,12 @@ pub fn parse(document: &[u8], strictness: Strictness) -> Result<(ServiceConfig, 
 /// The routes of a document that a real KrakenD serves, even if [`parse`] finds errors in it. `None` if it is not JSON, or has
 /// an unknown syntax version.
 pub fn parse_routes(document: &[u8]) -> Option<RouteTable> {
+    Some(RouteTable::new(&read_leniently(document)?))
+}
+
+fn read_leniently(document: &[u8]) -> Option<ServiceConfig> {
     let source = source::read(document).ok()?;
-    let config = read_source(&mut Walk::new(Strictness::Lenient), &source)?;
-    Some(RouteTable::new(&config))
+    read_source(&mut Walk::new(Strictness::Lenient), &source)
 }
 
 /// The [`Finding::subject`] of every protection in a document that has no effect.

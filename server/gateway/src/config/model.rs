@@ -9,6 +9,9 @@ use serde_json::Value;
 use super::client_ip::ClientIpRules;
 use super::transport::Transport;
 
+/// The path of the endpoint that takes every request which no other one does.
+pub const CATCH_ALL: &str = "/__catchall";
+
 /// One parsed document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceConfig {
@@ -69,6 +72,18 @@ pub struct RouterOptions {
     pub has_echo: bool,
     /// Whether clients are told why there is no answer.
     pub return_error_msg: bool,
+    /// `None` if responses are not compressed.
+    pub gzip: Option<GzipProfile>,
+    /// The largest request body in bytes, for endpoints that set none; 0 for no limit.
+    pub max_payload: u64,
+}
+
+/// How much time is spent on compressing responses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GzipProfile {
+    Speed,
+    Balanced,
+    Compression,
 }
 
 impl Default for RouterOptions {
@@ -88,6 +103,8 @@ impl Default for RouterOptions {
             has_debug: false,
             has_echo: false,
             return_error_msg: false,
+            gzip: None,
+            max_payload: 0,
         }
     }
 }
@@ -128,6 +145,17 @@ pub struct Endpoint {
     pub extra: Extra,
 }
 
+impl Endpoint {
+    pub fn is_catch_all(&self) -> bool {
+        self.endpoint == CATCH_ALL
+    }
+
+    /// Whether the rest of a request's path is appended to its backends' patterns.
+    pub fn is_wildcard(&self) -> bool {
+        self.is_catch_all() || self.route.ends_with("/*")
+    }
+}
+
 /// One backend of an endpoint.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Backend {
@@ -139,6 +167,8 @@ pub struct Backend {
     pub discovery: Option<Discovery>,
     /// Upper case.
     pub method: String,
+    /// Whether it gets the client's method instead, as behind the catch-all.
+    pub forwards_method: bool,
     pub encoding: Encoding,
     pub is_collection: bool,
     /// Dotted path to the part of the answer that is kept; empty for all of it.

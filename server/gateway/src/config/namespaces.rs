@@ -10,6 +10,8 @@ use krakend_document::{ALIASES, Syntax, is_protecting, short_namespace};
 use super::nearest::did_you_mean;
 use super::walk::{Object, Walk, is_comment, is_inert};
 use super::{old_names, protections, synonyms, tls_keys};
+use crate::layers::failover::NAMESPACE as FAILOVER;
+use crate::layers::ignored_by_community_edition;
 
 /// Those of the community edition that have one name only, and two that every edition takes as documentation.
 static WITHOUT_ALIAS: [&str; 9] = [
@@ -25,7 +27,8 @@ static WITHOUT_ALIAS: [&str; 9] = [
 ];
 
 /// The levels at which KrakenD reads a namespace, by the beginning of its name. The first match counts.
-static LEVELS: [(&str, &str); 21] = [
+static LEVELS: [(&str, &str); 22] = [
+    (FAILOVER, "the service or a backend"),
     ("async/", "an async agent"),
     ("auth/client-credentials", "a backend"),
     ("auth/revoker", "the service"),
@@ -164,7 +167,7 @@ fn other_levels(short: &str, level: &str) -> Option<&'static str> {
     let (_, levels) = LEVELS
         .iter()
         .find(|(prefix, _)| short.starts_with(prefix))?;
-    let is_listed = is_community(short) || LIMITS.contains(&short);
+    let is_listed = is_community(short) || LIMITS.contains(&short) || short == FAILOVER;
     (is_listed && !levels.contains(level)).then_some(*levels)
 }
 
@@ -264,9 +267,16 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
     protections::check_nested(walk, "unknown-namespace", extra, name);
 }
 
-/// Warns of a namespace that the engine has and KrakenD CE ignores. Every fleet hears of it, because a fleet can change its engine.
+/// Warns of a namespace that the engine has and KrakenD CE ignores. Every fleet is warned of a limit, because a change of engine
+/// would drop it unnoticed.
 pub fn check_edition(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) {
-    if ENTERPRISE.contains(&short) {
+    if short == FAILOVER {
+        let message = format!("every edition of KrakenD ignores {name:?}");
+        walk.needs_embedded("unknown-namespace", extra.to(name), message.into());
+    } else if ENTERPRISE.contains(&short) && !LIMITS.contains(&short) {
+        let message = ignored_by_community_edition(name);
+        walk.needs_embedded("enterprise-namespace", extra.to(name), message.into());
+    } else if ENTERPRISE.contains(&short) {
         let message = format!(
             "{name:?} works on the embedded gateway and on KrakenD Enterprise; KrakenD CE ignores it, so there {}",
             loss(short)
@@ -360,7 +370,11 @@ fn meant(walk: &mut Walk, name: &str) -> Option<&'static str> {
 
 pub fn known_names() -> impl Iterator<Item = &'static str> {
     let short = ALIASES.iter().map(|(short, _)| *short);
-    let others = WITHOUT_ALIAS.iter().chain(&ENTERPRISE).copied();
+    let others = WITHOUT_ALIAS
+        .iter()
+        .chain(&ENTERPRISE)
+        .copied()
+        .chain([FAILOVER]);
     short.chain(others.filter(|name| !name.starts_with("github")))
 }
 

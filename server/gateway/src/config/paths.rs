@@ -83,13 +83,16 @@ pub fn flaw(path: &str, anywhere: bool) -> Option<Flaw> {
 /// well-formed `{parameter}`.
 fn unroutable(route: &str, has_odd_segment: bool) -> Option<Flaw> {
     let is_invalid = |segment: &str| segment.ends_with(':') || segment.matches(':').count() > 1;
-    let why = if route.ends_with('*') {
-        "ends in a wildcard, which needs the Enterprise edition of KrakenD: other editions exit at startup".to_owned()
+    let why = if route == "/*" {
+        "is a wildcard without a prefix, which no gateway takes; use the endpoint /__catchall"
+            .to_owned()
+    } else if route.ends_with('*') && !route.ends_with("/*") {
+        "has a wildcard inside a segment, which no gateway takes; put a / before it".to_owned()
     } else if has_odd_segment && route.contains("\\:") {
         "has an escaped colon, which the embedded gateway cannot route; remove it".to_owned()
     } else if has_odd_segment && route.split('/').any(is_invalid) {
         "has a parameter without a name, or two in one segment (a colon begins one too), so KrakenD exits at startup; write parameters as /{name}".to_owned()
-    } else if route.matches(':').count() > MAX_PARAMETERS {
+    } else if route.matches([':', '*']).count() > MAX_PARAMETERS {
         format!("has more parameters than the embedded gateway's limit of {MAX_PARAMETERS}")
     } else {
         return None;
@@ -366,7 +369,7 @@ mod tests {
         for path in ["/a/:id", "/a/{x}/{x}", "/a/{x}.json", "/a?b", "/a/{b c}"] {
             assert!(odd(path, false) && odd(path, true), "{path}");
         }
-        for path in ["/t/{a}/*", "/:a/b*", "/a/:", "/a/{b}:c"] {
+        for path in ["/*", "/:a/b*", "/a/:", "/a/{b}:c"] {
             assert!(
                 matches!(flaw(path, false), Some(Flaw::Unroutable(_))),
                 "{path}"
@@ -374,7 +377,7 @@ mod tests {
         }
         assert!(odd("/file.{ext}", false));
         assert_eq!(flaw("/file.{ext}", true), None);
-        assert_eq!(flaw("/a/{id}/b", false), None);
+        assert_eq!(flaw("/a/{id}/b/*", false), None);
     }
 
     #[test]

@@ -7,6 +7,8 @@ use std::fmt;
 pub enum Strictness {
     /// For the embedded engine: what it would not do exactly is an error by name.
     Strict,
+    /// As `Strict`, for a fleet that may have KrakenDs too: features that KrakenD CE lacks get a warning.
+    Mixed,
     /// For a fleet of real KrakenDs, whose own check judges: the same things are warnings.
     Lenient,
 }

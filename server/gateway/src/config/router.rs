@@ -4,19 +4,22 @@ use serde_json::{Map, Value};
 
 use super::client_ip::{ClientIpRules, bad_proxy};
 use super::levels::{ERROR_BODY, Kind, ROUTER};
-use super::model::RouterOptions;
+use super::model::{GzipProfile, RouterOptions};
 use super::walk::{Object, Walk, is_inert, type_name};
+use crate::engine::escape::clean;
+use crate::layers::ignored_by_community_edition;
 
 /// KrakenD decodes this option on its own, so its type affects no other option.
 const DECODED_SEPARATELY: &str = "error_body";
 /// KrakenD applies these even if another option has the wrong type.
-const ALWAYS_APPLIED: [&str; 6] = [
+const ALWAYS_APPLIED: [&str; 7] = [
     "auto_options",
     "disable_access_log",
     "disable_health",
     "disable_path_decoding",
     "error_body",
     "health_path",
+    "max_payload",
 ];
 
 /// The options that KrakenD applies: one of the wrong type makes it ignore most others too.
@@ -82,7 +85,12 @@ fn read_health_path(walk: &mut Walk, router: &Object<'_>) -> Option<String> {
         let message = "health_path must have no parameters; use a value like \"/health\"";
         walk.error("bad-path", router.to("health_path"), message);
     }
-    Some(format!("/{}", path.strip_prefix('/').unwrap_or(&path)))
+    Some(health_route(&path))
+}
+
+/// The path at which KrakenD serves a `health_path`: its router cleans it, and adds a missing first slash.
+pub fn health_route(written: &str) -> String {
+    clean(written).into_owned()
 }
 
 /// Reads the result of [`effective_options`].
@@ -109,10 +117,56 @@ pub fn read(walk: &mut Walk, router: &Object<'_>) -> RouterOptions {
         auto_options: router.boolean("auto_options"),
         return_error_msg: router.boolean("return_error_msg"),
         client_ip: read_client_ip(walk, router),
+        gzip: read_gzip(walk, router),
+        max_payload: read_max_payload(walk, router),
         not_found: body("404"),
         wrong_method: body("405"),
         ..RouterOptions::default()
     }
+}
+
+fn needs_embedded(walk: &mut Walk, router: &Object<'_>, name: &str) {
+    let message = ignored_by_community_edition(name);
+    walk.needs_embedded("doubtful-option", router.to(name), message.into());
+}
+
+/// KrakenD Enterprise compresses by default and CE never does. So only an option that is written out turns it on.
+fn read_gzip(walk: &mut Walk, router: &Object<'_>) -> Option<GzipProfile> {
+    let name = router.text("gzip_profile");
+    let is_disabled = router.map.get("disable_gzip").and_then(Value::as_bool);
+    if is_disabled.unwrap_or(name.is_none()) {
+        return None;
+    }
+    needs_embedded(
+        walk,
+        router,
+        if name.is_some() {
+            "gzip_profile"
+        } else {
+            "disable_gzip"
+        },
+    );
+    Some(match name.as_deref() {
+        None | Some("balanced") => GzipProfile::Balanced,
+        Some("speed") => GzipProfile::Speed,
+        Some("compression") => GzipProfile::Compression,
+        Some(other) => {
+            let message = format!(
+                "gzip_profile {other:?} is unknown, and counts as \"balanced\"; the others are \"speed\" and \"compression\""
+            );
+            walk.warn_at_value("bad-option", router.to("gzip_profile"), message);
+            GzipProfile::Balanced
+        }
+    })
+}
+
+fn read_max_payload(walk: &mut Walk, router: &Object<'_>) -> u64 {
+    let bytes = router.map.get("max_payload").and_then(Value::as_f64);
+    let bytes = bytes.unwrap_or_default() as u64;
+    if bytes > 0 {
+        needs_embedded(walk, router, "max_payload");
+    }
+    bytes
 }
 
 fn read_client_ip(walk: &mut Walk, router: &Object<'_>) -> ClientIpRules {
@@ -123,4 +177,14 @@ fn read_client_ip(walk: &mut Walk, router: &Object<'_>) -> ClientIpRules {
         walk.warn_at_value("bad-option", router.to("trusted_proxies"), message);
     }
     ClientIpRules::read(router.map)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_health_path_is_served_where_gin_registers_it() {
+        for written in ["/health", "health", "//health", "./health"] {
+            assert_eq!(super::health_route(written), "/health");
+        }
+    }
 }

@@ -14,7 +14,7 @@ use super::protections::Scope;
 use super::routes::{RouteConflicts, clean_routes};
 use super::unfilled::variable_in;
 use super::walk::{Object, Walk};
-use super::{backend, endpoint, extra, tls_keys, transport};
+use super::{backend, endpoint, exposed_routes, extra, tls_keys, transport};
 use crate::engine::RouteTable;
 use crate::server::TlsSettings;
 
@@ -58,7 +58,7 @@ pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
             .unwrap_or(DNS_CACHE_TTL),
         parameters_anywhere: root.boolean("disable_rest"),
     };
-    let endpoints = read_endpoints(walk, &root, &inherited, &router);
+    let (endpoints, pointers) = read_endpoints(walk, &root, &inherited, &router);
     for agent in root.objects("async_agent") {
         for backend in agent.objects("backend") {
             if !backend.boolean("disable_host_sanitize") {
@@ -82,6 +82,7 @@ pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
         unsupported: Vec::new(),
     };
     check_route_table(walk, &config);
+    exposed_routes::check_other_methods(walk, &config, &pointers);
     Some(config)
 }
 
@@ -162,15 +163,17 @@ fn read_listen_ip(walk: &mut Walk, root: &Object<'_>) -> Option<IpAddr> {
     }
 }
 
+/// The endpoints, and the JSON pointers of their paths.
 fn read_endpoints(
     walk: &mut Walk,
     root: &Object<'_>,
     inherited: &Inherited,
     router: &RouterOptions,
-) -> Vec<Endpoint> {
+) -> (Vec<Endpoint>, Vec<String>) {
     let health_path = router.health_path.as_deref();
     let mut conflicts = RouteConflicts::new(inherited.parameters_anywhere, router.auto_options);
     let mut endpoints = Vec::with_capacity(root.array("endpoints").len());
+    let mut pointers = Vec::with_capacity(endpoints.capacity());
     for object in root.objects("endpoints") {
         let read = |walk: &mut Walk| endpoint::read(walk, &object, inherited);
         let Some(endpoint) = walk.within(Scope::endpoint(&object), read) else {
@@ -185,9 +188,10 @@ fn read_endpoints(
         }
         conflicts.add(walk, &object, &endpoint);
         endpoints.push(endpoint);
+        pointers.push(object.near("endpoint"));
     }
     clean_routes(&mut endpoints, &conflicts);
-    endpoints
+    (endpoints, pointers)
 }
 
 /// Reports endpoints that gin keeps apart and the engine's route table cannot.

@@ -11,28 +11,32 @@ use tokio::time::timeout_at;
 use super::client::CallError;
 use super::escape;
 use super::exchange::{Answer, NextProxy, Proxy, Request};
+use super::failover::{AttemptProgress, HostFailure, HostPool, RetryableRequest, Stage};
 use super::headers::Passing;
-use super::hosts::Hosts;
+use super::hosts::{Host, Hosts};
+use super::wildcards::REST;
 use crate::config::{self, AllowList, Piece, UrlPattern, placeholder};
+use crate::layers::Place;
 use crate::layers::failing::Failing;
-use crate::statistics::{BackendSeries, Outcome, Statistics};
+use crate::statistics::{BackendSeries, Outcome};
 
 /// Chooses a host, and hands the finished request to the backend's own layers.
 pub struct Backend {
-    method: Method,
+    /// `None` for the client's.
+    method: Option<Method>,
     input_headers: Passing,
     input_query_strings: AllowList,
     pattern: UrlPattern,
+    /// Whether the rest of the client's path is appended to the pattern.
+    is_wildcard: bool,
     hosts: Hosts,
+    /// `None` without failover.
+    pool: Option<Arc<HostPool>>,
     next: NextProxy,
 }
 
 impl Backend {
-    pub fn wrap(
-        backend: &config::Backend,
-        next: NextProxy,
-        statistics: &Arc<Statistics>,
-    ) -> NextProxy {
+    pub fn wrap(backend: &config::Backend, next: NextProxy, place: &Place<'_>) -> NextProxy {
         let Ok(method) = Method::from_bytes(backend.method.as_bytes()) else {
             return Failing::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -40,29 +44,118 @@ impl Backend {
             );
         };
         Arc::new(Backend {
-            method,
+            method: Some(method).filter(|_| !backend.forwards_method),
             input_headers: Passing::backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
             pattern: UrlPattern::compile(&backend.url_pattern),
-            hosts: Hosts::new(backend, statistics),
+            is_wildcard: place.endpoint.is_some_and(config::Endpoint::is_wildcard),
+            hosts: Hosts::new(backend, place.statistics),
+            pool: HostPool::of(backend, place),
             next,
         })
     }
 
     async fn ask(&self, mut request: Request) -> Result<Answer, CallError> {
         request.path = path(&self.pattern, &request)?;
-        let host = self.hosts.next(request.deadline).await?;
-        let recorder = CallRecorder::new(&host.series);
+        if self.is_wildcard {
+            request.path = with_rest(&request.path, request.param(REST).unwrap_or_default());
+        }
         if let AllowList::Only(names) = &self.input_query_strings {
             request.query.retain(|(name, _)| names.contains(name));
         }
-        request.url = Some(match self.pattern.is_fixed() && request.query.is_empty() {
-            true => host.url(|| url(&host.address, &request))?,
-            false => url(&host.address, &request)?,
-        });
-        request.method = self.method.clone();
+        if let Some(method) = &self.method {
+            request.method = method.clone();
+        }
         self.input_headers.narrow(&mut request.headers);
-        let called = timeout_at(request.deadline, self.next.call(request)).await;
+        if let Some(pool) = &self.pool {
+            return Box::pin(self.call_with_failover(pool, request)).await;
+        }
+        let deadline = request.deadline;
+        let host = self.hosts.next(deadline).await?;
+        self.attempt(&host, request, deadline).await
+    }
+
+    fn url(&self, host: &Host, request: &Request) -> Result<Uri, http::uri::InvalidUri> {
+        if self.pattern.is_fixed() && !self.is_wildcard && request.query.is_empty() {
+            host.url(|| url(&host.address, request))
+        } else {
+            url(&host.address, request)
+        }
+    }
+
+    /// Tries one host after the other, for as long as that is safe and the budget allows it.
+    async fn call_with_failover(
+        &self,
+        pool: &HostPool,
+        request: Request,
+    ) -> Result<Answer, CallError> {
+        let (deadline, is_safe) = (request.deadline, request.method.is_safe());
+        let hosts = self.hosts.all(deadline).await?;
+        let request = RetryableRequest::new(request);
+        let is_repeatable = is_safe && !request.has_streamed_body();
+        let (has_budget, turn) = (pool.deposit(), self.hosts.next_turn());
+        let mut host = pool.choose(&hosts, &[], turn).ok_or(CallError::NoAddress)?;
+        let mut tried = Vec::new();
+        let mut suspects: Vec<(Arc<Host>, HostFailure)> = Vec::new();
+        loop {
+            tried.push(host.clone());
+            let has_retries = tried.len() <= pool.options.retries;
+            let may_retry = has_retries
+                && is_repeatable
+                && has_budget
+                && pool.choose(&hosts, &tried, turn).is_some();
+            let timeout = pool.options.attempt_timeout.filter(|_| may_retry);
+            let attempt_deadline = timeout.map_or(deadline, |it| {
+                deadline.min(tokio::time::Instant::now() + it)
+            });
+            let progress = AttemptProgress::default();
+            let result = self
+                .attempt(&host, request.attempt(&progress), attempt_deadline)
+                .await;
+            let Some(failure) = progress.failure(&result, &pool.options.failure_statuses) else {
+                if matches!(progress.stage(), Stage::Responded(_)) {
+                    pool.record_success(&host);
+                }
+                for (suspect, failure) in &suspects {
+                    pool.record_failure(suspect, *failure, &hosts);
+                }
+                return result;
+            };
+            let is_unsent = failure == HostFailure::Unreachable;
+            let counts_against_host = is_unsent
+                || matches!(failure, HostFailure::Status(_))
+                || !request.has_streamed_body();
+            if !failure.may_be_overload() && counts_against_host {
+                pool.record_failure(&host, failure, &hosts);
+            } else if counts_against_host {
+                suspects.push((host.clone(), failure));
+            }
+            let is_retryable = has_retries
+                && (is_repeatable || (is_unsent && request.has_whole_body()))
+                && tokio::time::Instant::now() < deadline;
+            let next = pool
+                .choose(&hosts, &tried, rand::random::<u32>() as usize)
+                .filter(|_| is_retryable);
+            let Some(next) = next.filter(|_| pool.withdraw(&host, failure)) else {
+                // If several hosts fail one request alike, the request is the likely cause.
+                if let [(suspect, failure)] = &suspects[..] {
+                    pool.record_failure(suspect, *failure, &hosts);
+                }
+                return result;
+            };
+            host = next;
+        }
+    }
+
+    async fn attempt(
+        &self,
+        host: &Host,
+        mut request: Request,
+        deadline: tokio::time::Instant,
+    ) -> Result<Answer, CallError> {
+        let recorder = CallRecorder::new(&host.series);
+        request.url = Some(self.url(host, &request)?);
+        let called = timeout_at(deadline, self.next.call(request)).await;
         let result = called.unwrap_or(Err(CallError::Timeout));
         recorder.finish(&result);
         result
@@ -92,6 +185,12 @@ fn path(pattern: &UrlPattern, request: &Request) -> Result<String, CallError> {
         true => Err(CallError::ControlCharacter),
         false => Ok(escape::target(path)),
     }
+}
+
+/// Appends the rest of a wildcard's path, before the pattern's own query.
+fn with_rest(target: &str, rest: &str) -> String {
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    format!("{}/{rest}{query}", path.strip_suffix('/').unwrap_or(path))
 }
 
 /// A value stays in its place: clients, tokens and earlier backends add no parameter to a query and end no path.

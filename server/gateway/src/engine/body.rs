@@ -11,9 +11,11 @@ use hyper::body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
 use super::client::{AnswerBody, CallError};
+use super::gzip::GzipBody;
+use super::payload_limit;
 use crate::body_buffer::{ReadBodyError, read_body};
 use crate::memory_budget;
-use crate::server::Incoming;
+use crate::server::{Incoming, Upgraded};
 use crate::statistics::EndpointSeries;
 
 /// Why an answer ended before its end.
@@ -25,6 +27,9 @@ pub enum BodyError {
     /// It says that it is packed, and cannot be unpacked.
     #[error("the backend's response is not valid gzip: {0}")]
     Packed(#[source] std::io::Error),
+    /// The encoder for the client failed.
+    #[error("the response cannot be compressed: {0}")]
+    Compression(#[source] std::io::Error),
     /// The endpoint's timeout covers the whole answer, as with KrakenD.
     #[error(
         "the answer was cut off because the endpoint's timeout passed; raise the endpoint's timeout"
@@ -49,6 +54,7 @@ enum Kind {
         /// Set once there is something to wait for.
         timer: Option<Pin<Box<Sleep>>>,
     },
+    Gzip(Box<GzipBody>),
 }
 
 impl Body {
@@ -80,6 +86,31 @@ impl Body {
         match &self.kind {
             Kind::Full(_) => None,
             Kind::Stream { deadline, .. } => Some(*deadline),
+            Kind::Gzip(body) => body.inner.deadline(),
+        }
+    }
+
+    /// Puts an encoder around the data. The request stays counted here, with the bytes that the client gets.
+    pub(super) fn compressed(mut self, encoder: impl FnOnce(Self) -> GzipBody) -> Self {
+        let inner = Body {
+            kind: self.kind,
+            recorder: None,
+            is_counted: false,
+        };
+        self.kind = Kind::Gzip(Box::new(encoder(inner)));
+        self
+    }
+
+    /// Whether it comes from a backend that has declared no length.
+    pub(super) fn is_open_ended(&self) -> bool {
+        matches!(&self.kind, Kind::Stream { inner, .. } if hyper::body::Body::size_hint(inner).exact().is_none())
+    }
+
+    /// The connection of a backend that has switched protocols.
+    pub(super) fn into_upgraded(self) -> Option<Upgraded> {
+        match self.kind {
+            Kind::Stream { inner, .. } => inner.into_upgraded(),
+            Kind::Full(_) | Kind::Gzip(_) => None,
         }
     }
 
@@ -120,6 +151,7 @@ impl hyper::body::Body for Body {
         let this = &mut *self;
         let polled = match &mut this.kind {
             Kind::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Kind::Gzip(body) => body.poll_frame(cx),
             Kind::Stream {
                 inner,
                 deadline,
@@ -159,6 +191,7 @@ impl hyper::body::Body for Body {
         match &self.kind {
             Kind::Full(bytes) => bytes.is_none(),
             Kind::Stream { inner, .. } => inner.is_end_stream(),
+            Kind::Gzip(body) => body.is_end_stream(),
         }
     }
 
@@ -166,6 +199,7 @@ impl hyper::body::Body for Body {
         match &self.kind {
             Kind::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
             Kind::Stream { inner, .. } => inner.size_hint(),
+            Kind::Gzip(_) => SizeHint::default(),
         }
     }
 }
@@ -178,6 +212,8 @@ pub(crate) struct Recorder {
     write_timeout: Option<Duration>,
     status: u16,
     bytes_sent: u64,
+    /// Only its bytes are left to count.
+    is_request_counted: bool,
 }
 
 impl Recorder {
@@ -191,6 +227,7 @@ impl Recorder {
             write_timeout: None,
             status: Self::CLIENT_CLOSED_REQUEST,
             bytes_sent: 0,
+            is_request_counted: false,
         }
     }
 
@@ -198,10 +235,19 @@ impl Recorder {
         self.status = status.as_u16();
         self
     }
+
+    /// Counts the request at once, with the time until its head.
+    pub fn count_request(&mut self) {
+        self.series.record(self.status, self.started.elapsed(), 0);
+        self.is_request_counted = true;
+    }
 }
 
 impl Drop for Recorder {
     fn drop(&mut self) {
+        if self.is_request_counted {
+            return self.series.add_bytes(self.bytes_sent);
+        }
         let latency = self.started.elapsed();
         if self.write_timeout.is_some_and(|it| latency >= it) {
             self.status = http::StatusCode::GATEWAY_TIMEOUT.as_u16();
@@ -252,7 +298,9 @@ impl ClientBody {
                 read.map_err(|_| CallError::Timeout)?
                     .map_err(|error| match error {
                         ReadBodyError::Budget(error) => CallError::from_request_budget(error),
-                        ReadBodyError::Read(error) => CallError::Body(error),
+                        ReadBodyError::Read(error) => {
+                            payload_limit::attribute(CallError::Body(error))
+                        }
                     })?
             }
         };

@@ -53,6 +53,11 @@ pub enum CallError {
     Address(#[from] http::uri::InvalidUri),
     #[error("the backend request failed: {}", whole(.0))]
     Exchange(#[from] ExchangeError),
+    /// The first host has responded, so the request may have had its effect.
+    #[error("the backend request failed after a redirect: {}", whole(.0))]
+    AfterRedirect(ExchangeError),
+    #[error("the backend switched protocols without a valid WebSocket handshake")]
+    BadHandshake,
     #[error("the request body is too large to process: {0}")]
     BodyTooLarge(ExceededLimit),
     #[error("the backend's response is too large to process: {0}; no-op endpoints have no limit")]
@@ -144,6 +149,7 @@ pub struct HttpClient {
     exchanges: Option<Arc<Exchanges>>,
     /// Whether a redirect may get the body as well, which has been read then.
     pub sends_again: bool,
+    pub follows_redirects: bool,
 }
 
 struct Shared {
@@ -180,6 +186,7 @@ impl HttpClient {
             cache: None,
             exchanges: None,
             sends_again: false,
+            follows_redirects: true,
         }
     }
 
@@ -279,7 +286,7 @@ impl HttpClient {
         if asks_for_gzip {
             headers.insert(header::ACCEPT_ENCODING, GZIP);
         }
-        if self.shared.transport.disable_keep_alives {
+        if self.shared.transport.disable_keep_alives && !headers.contains_key(header::UPGRADE) {
             headers.insert(header::CONNECTION, CLOSE);
         }
         if let Some(authorization) = self.shared.proxies.authorization(&hop.uri) {
@@ -315,8 +322,14 @@ pub async fn exchange(
     };
     let response = client.ask(&mut hop, body).await?;
     match redirect::location(response.status(), response.headers(), is_gone) {
-        None => Ok(response),
-        Some(_) => Box::pin(follow(client, hop, response, (is_gone, again))).await,
+        Some(_) if client.follows_redirects => {
+            let followed = Box::pin(follow(client, hop, response, (is_gone, again))).await;
+            followed.map_err(|error| match error {
+                CallError::Exchange(error) => CallError::AfterRedirect(error),
+                other => other,
+            })
+        }
+        _ => Ok(response),
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::body::{Body, ClientBody};
 use super::client::CallError;
+use super::failover::AttemptProgress;
 use crate::json::Json;
 
 /// Path parameters by name, and whatever layers add to them, such as `JWT.sub`.
@@ -60,6 +61,8 @@ pub struct Request {
     pub url: Option<Uri>,
     /// When nobody waits for the answer any more.
     pub deadline: Instant,
+    /// Set for an attempt of a backend with failover.
+    pub progress: Option<AttemptProgress>,
 }
 
 impl Request {
@@ -79,6 +82,7 @@ impl Request {
             body: self.body.copy(),
             url: self.url.clone(),
             deadline: self.deadline,
+            progress: self.progress.clone(),
         }
     }
 }

@@ -11,14 +11,16 @@ use super::body::Body;
 use super::client::{AnswerBody, CallError, HttpClient, exchange, is_packed, without_credentials};
 use super::decode;
 use super::exchange::{Answer, NextProxy, Proxy, Request};
-use super::headers;
+use super::failover::Stage;
 use super::manipulate::Manipulation;
+use super::{headers, payload_limit, websocket};
 use crate::body_buffer::{ReadBodyError, read_body};
-use crate::config::{Backend, Encoding, UrlPattern};
+use crate::config::{Backend, Encoding, Endpoint, UrlPattern};
 use crate::json::Json;
 use crate::layers::backend_http::OnError;
 use crate::layers::backend_http_client;
 use crate::layers::modifier_martian::{Modifier, NewBody};
+use crate::layers::websocket::WebSocketOptions;
 use crate::memory_budget::Reservation;
 use crate::offload;
 
@@ -40,13 +42,15 @@ pub struct Fetch {
     /// Method and pattern, as errors name them.
     name: String,
     modifier: Option<Arc<Modifier>>,
+    is_websocket: bool,
 }
 
 impl Fetch {
-    pub fn layer(backend: &Backend, client: &HttpClient) -> NextProxy {
+    pub fn layer(endpoint: &Endpoint, backend: &Backend, client: &HttpClient) -> NextProxy {
         let pattern = UrlPattern::compile(&backend.url_pattern);
         let mut client = client.clone();
         client.sends_again = backend_http_client::sends_again(backend);
+        client.follows_redirects = backend_http_client::follows_redirects(backend);
         Arc::new(Fetch {
             client,
             encoding: backend.encoding,
@@ -55,6 +59,7 @@ impl Fetch {
             on_error: OnError::of(backend),
             name: format!("[{} {}]:", backend.method, pattern.templated()),
             modifier: Modifier::of(backend),
+            is_websocket: WebSocketOptions::of(endpoint).is_some(),
         })
     }
 
@@ -69,6 +74,7 @@ impl Fetch {
             method,
             mut headers,
             mut body,
+            progress,
             ..
         } = request;
         let asked = url.clone();
@@ -80,14 +86,35 @@ impl Fetch {
         if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() && !is_read {
             headers.insert(header::TRANSFER_ENCODING, CHUNKED);
         }
-        let mut response = exchange(&self.client, method, url, headers, body).await?;
+        if self.is_websocket {
+            websocket::request_upgrade(&mut headers);
+        }
+        let set_stage = |stage| progress.iter().for_each(|it| it.set(stage));
+        set_stage(Stage::Waiting);
+        let mut response = match exchange(&self.client, method, url, headers, body).await {
+            Ok(response) => response,
+            Err(error) => {
+                let error = payload_limit::attribute(error);
+                match &error {
+                    CallError::Exchange(cause) if cause.is_unsent() => set_stage(Stage::Unsent),
+                    CallError::Exchange(_) => set_stage(Stage::Broken),
+                    _ => {}
+                }
+                return Err(error);
+            }
+        };
+        set_stage(Stage::Responded(response.status().as_u16()));
         if let Some((modifier, sent)) = sent {
             modifier.change_answer(&mut response, &sent);
         }
-        match self.encoding == Encoding::NoOp {
-            true => Ok(passed_through(response, deadline)),
-            false => self.decoded(response, &asked).await,
+        if self.encoding == Encoding::NoOp {
+            return Ok(passed_through(response, deadline));
         }
+        let decoded = self.decoded(response, &asked).await;
+        if let Err(CallError::Body(_)) = decoded {
+            set_stage(Stage::Broken);
+        }
+        decoded
     }
 
     async fn decoded(

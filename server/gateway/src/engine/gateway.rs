@@ -14,11 +14,13 @@ use http::{Method, Response, StatusCode};
 use super::body::{Body, ClientBody, Recorder};
 use super::client::HttpClient;
 use super::exchange::{Destination, NextResponder, Responder, Visit};
+use super::failover::HostPool;
 use super::headers::VersionHeaders;
 use super::own::{self, Kind};
 use super::route::{Lookup, RouteTable};
-use super::{ApplyError, Shared, counted, escape, headers, pipeline, render};
-use crate::config::ServiceConfig;
+use super::wildcards::REST;
+use super::{ApplyError, Shared, counted, escape, gzip, headers, pipeline, render};
+use crate::config::{CATCH_ALL, ServiceConfig};
 use crate::header_values;
 use crate::json::Json;
 use crate::layers::{
@@ -63,7 +65,8 @@ struct Routes {
 
 struct Route {
     answers: Answers,
-    series: Arc<EndpointSeries>,
+    /// `None` for the catch-all, which has one for each method.
+    series: Option<Arc<EndpointSeries>>,
 }
 
 enum Answers {
@@ -118,13 +121,14 @@ impl Gateway {
             };
             Ok::<_, ApplyError>(Route {
                 answers: Answers::Endpoint(pipeline::endpoint(endpoint, &place).map_err(refuse)?),
-                series: statistics.endpoint(&endpoint.endpoint, &endpoint.method),
+                series: (!endpoint.is_catch_all())
+                    .then(|| statistics.endpoint(&endpoint.endpoint, &endpoint.method)),
             })
         });
         let own = first.into_iter().chain(last).map(|own| {
             Ok(Route {
                 answers: Answers::Own(own.kind),
-                series: statistics.endpoint(&own.path, own.method),
+                series: Some(statistics.endpoint(&own.path, own.method)),
             })
         });
         let router = &config.router;
@@ -151,6 +155,7 @@ impl Gateway {
         });
         let entry = layers::wrap(layers::ENTRY, &config.extra, router, &place)
             .map_err(ApplyError::Service)?;
+        let entry = gzip::wrap(config.router.gzip, entry);
         Ok(Gateway {
             client,
             states: states.finish(),
@@ -161,6 +166,10 @@ impl Gateway {
             meters,
             entry,
         })
+    }
+
+    pub fn host_pools(&self) -> impl Iterator<Item = Arc<HostPool>> + use<> {
+        self.states.all().into_iter()
     }
 
     /// Answers one request.
@@ -227,35 +236,51 @@ impl RequestRouter {
         let started = Instant::now();
         let method = &visit.parts.method;
         let sent = visit.parts.uri.path();
-        let path = escape::decode(sent).unwrap_or(Cow::Borrowed(sent));
-        let found = self.table.lookup(method.as_str(), &path);
-        if let Lookup::Found(index, params) = found {
-            let Some(route) = self.routes.routes.get(index) else {
-                return render::empty(StatusCode::NOT_FOUND);
-            };
-            if let Answers::Own(Kind::Health) = route.answers {
-                return own::health(self.draining.load(Ordering::Relaxed));
-            }
-            let recorder = Recorder::new(route.series.clone(), started);
-            let flaw = match self.config.router.checks_parameters {
-                true => params.iter().find_map(|(_, value)| flaw(value)),
-                false => None,
-            };
-            let response = match flaw {
-                Some(flaw) => render::refusal(StatusCode::BAD_REQUEST, flaw),
-                None => {
-                    visit.params = params;
-                    visit.destination = Destination::Route(index);
-                    self.go(visit).await
-                }
-            };
-            return counted(response, recorder);
+        let found = match self.table.lookup(method.as_str(), sent) {
+            Lookup::Found(index, params) => Ok((index, params, None)),
+            Lookup::Wildcard(it) => Ok((it.index, it.params, Some(it.rest))),
+            other => Err(other),
+        };
+        let (index, params, rest) = match found {
+            Ok(found) => found,
+            Err(other) => return Box::pin(self.respond_without_route(visit, other, started)).await,
+        };
+        let Some(route) = self.routes.routes.get(index) else {
+            return render::empty(StatusCode::NOT_FOUND);
+        };
+        if let Answers::Own(Kind::Health) = route.answers {
+            return own::health(self.draining.load(Ordering::Relaxed));
         }
+        let series = match &route.series {
+            Some(series) => series.clone(),
+            None => self.statistics.endpoint(CATCH_ALL, method.as_str()),
+        };
+        let recorder = Recorder::new(series, started);
+        let checked = params
+            .iter()
+            .filter(|_| self.config.router.checks_parameters);
+        if let Some(flaw) = checked.filter_map(|(_, value)| flaw(value)).next() {
+            return counted(render::refusal(StatusCode::BAD_REQUEST, flaw), recorder);
+        }
+        visit.params = params;
+        visit.params.extend(rest.map(|it| (REST.to_owned(), it)));
+        visit.destination = Destination::Route(index);
+        counted(self.go(visit).await, recorder)
+    }
+
+    async fn respond_without_route(
+        &self,
+        mut visit: Visit,
+        found: Lookup,
+        started: Instant,
+    ) -> Response<Body> {
+        let (method, sent) = (&visit.parts.method, visit.parts.uri.path());
         let endpoint = self.statistics.unrouted(method.as_str(), sent);
         let series = self.statistics.endpoint(&endpoint, method.as_str());
         let query = visit.parts.uri.query();
         let response = match found {
             Lookup::TrailingSlash => {
+                let path = escape::decode(sent).unwrap_or(Cow::Borrowed(sent));
                 let path = with_other_end(&path, &visit.parts.headers);
                 redirect(method, &path, query)
             }
@@ -269,7 +294,11 @@ impl RequestRouter {
                 }
                 response
             }
-            Lookup::Found(..) | Lookup::Nothing => self.go(visit).await,
+            Lookup::DotSegment => render::refusal(
+                StatusCode::BAD_REQUEST,
+                "error: the path has a . or .. segment",
+            ),
+            Lookup::Found(..) | Lookup::Wildcard(_) | Lookup::Nothing => self.go(visit).await,
         };
         counted(response, Recorder::new(series, started))
     }

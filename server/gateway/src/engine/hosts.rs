@@ -55,7 +55,7 @@ pub struct Hosts {
 }
 
 enum Known {
-    Listed(Vec<Arc<Host>>),
+    Listed(Arc<[Arc<Host>]>),
     Found(Arc<Found>),
 }
 
@@ -91,17 +91,28 @@ impl Hosts {
     pub async fn next(&self, deadline: Instant) -> Result<Arc<Host>, CallError> {
         match &self.known {
             Known::Listed(hosts) => self.choose(hosts),
-            Known::Found(found) => {
-                let hosts = timeout_at(deadline, found.hosts()).await;
-                self.choose(&hosts.map_err(|_| CallError::Timeout)?)
-            }
+            Known::Found(_) => self.choose(&self.all(deadline).await?),
         }
+    }
+
+    /// Each as often as its weight says.
+    pub async fn all(&self, deadline: Instant) -> Result<Arc<[Arc<Host>]>, CallError> {
+        match &self.known {
+            Known::Listed(hosts) => Ok(hosts.clone()),
+            Known::Found(found) => timeout_at(deadline, found.hosts())
+                .await
+                .map_err(|_| CallError::Timeout),
+        }
+    }
+
+    pub fn next_turn(&self) -> usize {
+        self.turn.fetch_add(1, Ordering::Relaxed)
     }
 
     fn choose(&self, hosts: &[Arc<Host>]) -> Result<Arc<Host>, CallError> {
         let turn = match hosts.len() {
             0 | 1 => 0,
-            hosts => self.turn.fetch_add(1, Ordering::Relaxed) % hosts,
+            hosts => self.next_turn() % hosts,
         };
         hosts.get(turn).cloned().ok_or(CallError::NoAddress)
     }

@@ -8,18 +8,23 @@ mod discovery;
 pub(crate) mod error_details;
 pub(crate) mod escape;
 mod exchange;
+mod failover;
 mod feed;
 mod fetch;
 mod gateway;
+mod gzip;
 pub(crate) mod headers;
 mod hosts;
 mod manipulate;
 mod merge;
 mod own;
+mod payload_limit;
 mod pipeline;
 pub(crate) mod render;
 mod responder;
 mod route;
+mod websocket;
+mod wildcards;
 mod xml;
 mod xml_tree;
 mod yaml;
@@ -33,14 +38,18 @@ pub(crate) use client::{
     AnswerBody, CallError, HttpClient, Listener, exchange, without_credentials,
 };
 pub use client::{Answering, ExchangeError, Pool, Sent};
+pub(crate) use decode::data as decode_body;
 pub(crate) use escape::decode;
 pub(crate) use exchange::{
     Answer, NextProxy, NextResponder, Params, Proxy, Refusal, Request, Responder, Visit,
 };
+pub use failover::EjectedHost;
 pub use headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
 pub(crate) use merge::Merged;
 pub(crate) use responder::told;
+pub(crate) use route::Lookup;
 pub use route::RouteTable;
+pub use websocket::open_websockets;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -52,6 +61,7 @@ use http::{Response, StatusCode};
 use serde_json::json;
 
 use crate::config::ServiceConfig;
+use crate::header_values::is_event_stream;
 use crate::json::Json;
 use crate::layers::{RemoteSets, Revocations, RevokeError, Stands};
 use crate::server::Incoming;
@@ -69,7 +79,7 @@ pub enum ApplyError {
     #[error("the endpoint {0} collides with another one; change its path")]
     RouteCollision(String),
     /// A backend cannot be called, or a layer of the endpoint cannot be had.
-    #[error("the endpoint {endpoint} cannot be served: {reason}; correct the backend")]
+    #[error("the endpoint {endpoint} cannot be served: {reason}")]
     Backend {
         /// Method and pattern.
         endpoint: String,
@@ -144,6 +154,9 @@ impl Engine {
             let statistics = &self.shared.statistics;
             statistics.replace_routes(&old.table, &gateway.table);
         }
+        if !self.shared.is_beside {
+            gateway.host_pools().for_each(|it| it.start_health_checks());
+        }
         let (pages, log) = (gateway.meters.pages(), gateway.log.clone());
         *self
             .shared
@@ -190,6 +203,16 @@ impl Engine {
     /// The configuration that is being served.
     pub fn config(&self) -> Option<Arc<ServiceConfig>> {
         self.gateway().map(|gateway| gateway.config.clone())
+    }
+
+    /// The backend hosts that get no requests because they fail, sorted.
+    pub fn ejected_hosts(&self) -> Vec<EjectedHost> {
+        let gateway = self.gateway();
+        let pools = gateway.iter().flat_map(|it| it.host_pools());
+        let mut hosts: Vec<_> = pools.flat_map(|it| it.ejected_hosts()).collect();
+        hosts.sort_by(|a, b| (&a.host, a.since).cmp(&(&b.host, b.since)));
+        hosts.dedup_by(|a, b| a.host == b.host);
+        hosts
     }
 
     /// Keeps what is revoked in a file of this engine's own, from which the configurations and processes to come know it. Call it
@@ -284,6 +307,10 @@ impl std::fmt::Debug for Engine {
 
 /// Counts the request when the answer has been sent.
 fn counted(response: Response<Body>, recorder: Recorder) -> Response<Body> {
-    let recorder = recorder.answered(response.status());
+    let mut recorder = recorder.answered(response.status());
+    // A stream may stay open for hours, which is no latency.
+    if response.body().is_open_ended() && is_event_stream(response.headers()) {
+        recorder.count_request();
+    }
     response.map(|body| body.recorded(recorder))
 }

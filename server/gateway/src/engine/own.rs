@@ -66,7 +66,11 @@ pub fn of(config: &ServiceConfig) -> (Vec<Own>, Vec<Own>) {
         .chain(any(router.has_debug, "/__debug/*", Kind::Debug))
         .chain(any(router.has_echo, "/__echo/*", Kind::Echo));
     let mut methods: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
-    for endpoint in config.endpoints.iter().filter(|_| router.auto_options) {
+    for endpoint in config
+        .endpoints
+        .iter()
+        .filter(|it| router.auto_options && !it.is_catch_all())
+    {
         let of_path = methods
             .entry((&endpoint.endpoint, &endpoint.route))
             .or_default();

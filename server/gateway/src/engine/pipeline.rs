@@ -6,6 +6,7 @@ use super::backend::Backend;
 use super::exchange::{NextProxy, NextResponder};
 use super::fetch::Fetch;
 use super::merge::Merge;
+use super::payload_limit;
 use super::responder::EndpointResponder;
 use crate::config::{self, Endpoint};
 use crate::layers::failing::Failing;
@@ -39,6 +40,11 @@ pub fn endpoint(endpoint: &Endpoint, place: &Place<'_>) -> Result<NextResponder,
     let pipe = place.meters.around_pipe(endpoint, pipe);
     let responder = EndpointResponder::layer(endpoint, place.service, place.log, pipe);
     let responder = layers::wrap(layers::ENDPOINT, &endpoint.extra, responder, &place)?;
+    let max_payload = proxy::Options::of(endpoint).max_payload;
+    let responder = payload_limit::wrap(
+        max_payload.unwrap_or(place.service.router.max_payload),
+        responder,
+    );
     Ok(place.meters.around_endpoint(endpoint, responder))
 }
 
@@ -94,13 +100,17 @@ fn backend(
     let meters = place.meters;
     let exchanges = meters.exchanges(endpoint, backend);
     let client = place.client.with_exchanges(exchanges.as_ref());
-    let fetch = Fetch::layer(backend, &client.with_cache(qos_http_cache::cache(place)));
+    let fetch = Fetch::layer(
+        endpoint,
+        backend,
+        &client.with_cache(qos_http_cache::cache(place)),
+    );
     let fetch = match exchanges {
         Some(_) => Underway::around(fetch),
         None => fetch,
     };
     let layered = layers::wrap(layers::BACKEND, &backend.extra, fetch, place)?;
-    let asked = Backend::wrap(backend, layered, place.statistics);
+    let asked = Backend::wrap(backend, layered, place);
     let asked = meters.around_backend(endpoint, backend, asked);
     Ok(match endpoint.concurrent_calls {
         0 | 1 => asked,

@@ -13,7 +13,7 @@ use crate::json::{Json, Shape};
 use crate::offload::with_json_tree;
 
 /// The writers of XML and YAML recurse, so each level costs stack.
-const MAX_MARKUP_DEPTH: usize = 500;
+pub const MAX_MARKUP_DEPTH: usize = 500;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 pub const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");

@@ -12,9 +12,11 @@ use super::body::Body;
 use super::client::CallError;
 use super::exchange::{Answer, NextProxy, NextResponder, Request, Responder, Visit};
 use super::headers::{Passing, VersionHeaders};
+use super::websocket::{self, Handshake};
 use super::{escape, headers, render};
 use crate::config::{AllowList, Endpoint, OutputEncoding, ServiceConfig};
 use crate::json::Json;
+use crate::layers::websocket::WebSocketOptions;
 use crate::layers::{Failures, Log, log_prefix};
 
 /// The innermost responder of an endpoint.
@@ -27,6 +29,7 @@ pub struct EndpointResponder {
     cache_control: Option<HeaderValue>,
     version: VersionHeaders,
     tells_errors: bool,
+    websocket: Option<WebSocketOptions>,
     /// Begins what the log has of this endpoint.
     name: String,
     log: Arc<Log>,
@@ -50,12 +53,21 @@ impl EndpointResponder {
             cache_control: cache_control.ok().filter(|_| !endpoint.cache_ttl.is_zero()),
             version: VersionHeaders::of(service),
             tells_errors: service.router.return_error_msg,
+            websocket: WebSocketOptions::of(endpoint),
             name: log_prefix(endpoint),
             log: log.clone(),
         })
     }
 
-    async fn answer(&self, visit: Visit) -> Response<Body> {
+    async fn answer(&self, mut visit: Visit) -> Response<Body> {
+        let handshake = match self
+            .websocket
+            .as_ref()
+            .map(|it| Handshake::read(&mut visit, it))
+        {
+            Some(None) => return websocket::upgrade_required(),
+            handshake => handshake.flatten().map(Box::new),
+        };
         let encoding = match self.encoding {
             OutputEncoding::Negotiate => render::negotiated(&visit.parts.headers),
             encoding => encoding,
@@ -77,11 +89,17 @@ impl EndpointResponder {
             body: visit.body,
             url: None,
             deadline: tokio::time::Instant::now() + self.timeout,
+            progress: None,
         };
         let mut answer = match self.pipe.call(request).await {
             Ok(answer) => answer,
             Err(error) => return self.fail(&error),
         };
+        if let Some(handshake) =
+            handshake.filter(|_| answer.status == StatusCode::SWITCHING_PROTOCOLS)
+        {
+            return self.switch_protocols(*handshake, answer);
+        }
         let has_data = answer.data.has_members();
         let data = std::mem::replace(&mut answer.data, Json::null());
         let response = match encoding {
@@ -104,6 +122,17 @@ impl EndpointResponder {
             answer.headers.clear();
         }
         answer.is_complete &= has_data;
+        self.with_headers(response, answer)
+    }
+
+    fn switch_protocols(&self, handshake: Handshake, mut answer: Answer) -> Response<Body> {
+        let on_upgrade = match handshake.accept(&mut answer) {
+            Ok(on_upgrade) => on_upgrade,
+            Err(error) => return self.fail(&error),
+        };
+        let mut response = render::empty(StatusCode::SWITCHING_PROTOCOLS);
+        response.extensions_mut().insert(on_upgrade);
+        answer.is_complete = false;
         self.with_headers(response, answer)
     }
 

@@ -8,6 +8,7 @@ use matchit::Router;
 use super::escape::{EMPTY, clean, decode};
 use super::exchange::Params;
 use super::own::{self, Own};
+use super::wildcards::{WildcardMatch, WildcardMiss, Wildcards, is_wildcard};
 use crate::config::{MAX_PARAMETERS, RouterOptions, ServiceConfig, parameter_count};
 
 /// Endpoints of former configurations that are remembered. The newest stay.
@@ -17,6 +18,8 @@ const MAX_FORMER: usize = 10_000;
 pub struct RouteTable {
     /// One tree for each method, as KrakenD's router has them, and in its order.
     methods: Vec<(String, Tree)>,
+    /// `None` if no endpoint has a wildcard.
+    wildcards: Option<Wildcards>,
     /// The endpoints in the configuration's order, then what the router answers by itself.
     routes: Vec<RouteEntry>,
     endpoints: usize,
@@ -49,6 +52,9 @@ struct Tree {
 pub(crate) enum Lookup {
     /// Index of the route, and its parameters in the path's order, decoded.
     Found(usize, Params),
+    Wildcard(WildcardMatch),
+    /// A wildcard would take the path, but it has `.` or `..`.
+    DotSegment,
     /// Only the path with (or without) the trailing slash is a route.
     TrailingSlash,
     /// This path is one, and nearly what was asked for.
@@ -59,7 +65,7 @@ pub(crate) enum Lookup {
 }
 
 impl RouteTable {
-    /// The routes of a configuration. An endpoint that cannot be routed (a lenient parse lets wildcards pass) is left out.
+    /// The routes of a configuration. An endpoint that cannot be routed (a lenient parse lets them pass) is left out.
     pub fn new(config: &ServiceConfig) -> Self {
         let (first, last) = own::of(config);
         Self::with(config, &first, &last)
@@ -83,6 +89,10 @@ impl RouteTable {
     fn of(endpoints: Vec<RouteEntry>, router: &RouterOptions, first: &[Own]) -> Self {
         let mut table = RouteTable {
             methods: Vec::new(),
+            wildcards: endpoints
+                .iter()
+                .any(|it| is_wildcard(&it.route))
+                .then(Wildcards::default),
             endpoints: endpoints.len(),
             routes: endpoints,
             first_rejected: None,
@@ -127,6 +137,15 @@ impl RouteTable {
             self.methods.push((method.clone(), Tree::default()));
             self.methods.len() - 1
         });
+        if let Some(wildcards) = &mut self.wildcards {
+            if is_wildcard(path) {
+                if !wildcards.insert(method, path, index) && index < self.endpoints {
+                    self.first_rejected.get_or_insert(index);
+                }
+                return;
+            }
+            wildcards.reserve(method, path);
+        }
         let tree = &mut self.methods[at].1;
         for route in to_routes(path) {
             if self.redirects_fixed_path {
@@ -154,17 +173,30 @@ impl RouteTable {
 
     /// The configured pattern that answers a request, such as `/users/{id}`. `path` is the path as sent, without the query.
     pub fn endpoint_of(&self, method: &str, path: &str) -> Option<&str> {
-        let path = decode(path)?;
-        let found = self.tree(method)?.exact.at(&path).ok()?;
-        let route = self.routes.get(*found.value);
-        route.map(|entry| entry.pattern.as_str())
+        let decoded = decode(path)?;
+        let exact = self.tree(method).and_then(|it| it.exact.at(&decoded).ok());
+        let index = match exact {
+            Some(found) => *found.value,
+            None => self.wildcard(method, path).ok()?.index,
+        };
+        self.routes.get(index).map(|entry| entry.pattern.as_str())
     }
 
-    /// Looks a decoded path up.
-    pub(crate) fn lookup(&self, method: &str, path: &str) -> Lookup {
+    fn wildcard(&self, method: &str, sent: &str) -> Result<WildcardMatch, WildcardMiss> {
+        let wildcards = self.wildcards.as_ref().ok_or(WildcardMiss::NoRoute)?;
+        if self.removes_extra_slash {
+            wildcards.find(method, &clean(sent))
+        } else {
+            wildcards.find(method, sent)
+        }
+    }
+
+    /// Looks a path up, as the client sent it.
+    pub(crate) fn lookup(&self, method: &str, sent: &str) -> Lookup {
+        let decoded = decode(sent).unwrap_or(Cow::Borrowed(sent));
         let path = match self.removes_extra_slash {
-            true => clean(path),
-            false => Cow::Borrowed(path),
+            true => clean(&decoded),
+            false => Cow::Borrowed(&*decoded),
         };
         // A parameter may be empty where something follows it (`/users//orders`), which the trees do not take.
         let filled = path.contains("//").then(|| with_empty(&path));
@@ -177,7 +209,11 @@ impl RouteTable {
                 return Lookup::Found(index, params);
             }
             if path != "/" && method != "CONNECT" {
-                if self.redirects_trailing_slash && tree.exact.at(&other_end(&path)).is_ok() {
+                let is_prefix = |it: &Wildcards| it.lacks_only_slash(method, &path);
+                if self.redirects_trailing_slash
+                    && (tree.exact.at(&other_end(&path)).is_ok()
+                        || self.wildcards.as_ref().is_some_and(is_prefix))
+                {
                     return Lookup::TrailingSlash;
                 }
                 if let Some(fixed) = self.fixed(tree, &path) {
@@ -185,11 +221,15 @@ impl RouteTable {
                 }
             }
         }
+        match self.wildcard(method, sent) {
+            Ok(found) => return Lookup::Wildcard(found),
+            Err(WildcardMiss::DotSegment) => return Lookup::DotSegment,
+            Err(WildcardMiss::NoRoute) => {}
+        }
         if self.tells_other_methods {
-            let others = self
-                .methods
-                .iter()
-                .filter(|(name, tree)| name != method && at(tree).is_some());
+            let others = self.methods.iter().filter(|(name, tree)| {
+                name != method && (at(tree).is_some() || self.wildcard(name, sent).is_ok())
+            });
             let allowed: Vec<String> = others.map(|(name, _)| name.clone()).collect();
             if !allowed.is_empty() {
                 return Lookup::OtherMethods(allowed);

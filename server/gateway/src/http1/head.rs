@@ -119,6 +119,8 @@ fn take_headers(
             }
         } else if name == header::TRANSFER_ENCODING {
             if version == Version::HTTP_10 {
+                // Its sender may have meant a body, which must not be read as the next message (RFC 9112, 6.1).
+                told.closes = true;
                 continue;
             }
             // One alone, and this: whoever reads more into it may see other requests than the next server.

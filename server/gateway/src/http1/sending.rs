@@ -64,6 +64,11 @@ where
         self.body.as_ref()
     }
 
+    /// Drops the rest of the body, and ends the message properly.
+    pub fn end_early(&mut self) {
+        self.body = None;
+    }
+
     /// Sends what there is. Ready once all of it is out.
     pub fn poll<S: AsyncWrite + Unpin>(
         &mut self,

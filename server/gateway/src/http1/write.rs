@@ -113,6 +113,12 @@ pub fn write_answer(
         }
     };
     match (*is_kept, version) {
+        (false, _)
+            if status == StatusCode::SWITCHING_PROTOCOLS
+                && headers.contains_key(header::UPGRADE) =>
+        {
+            out.extend_from_slice(b"Connection: Upgrade\r\n");
+        }
         (false, _) => out.extend_from_slice(b"Connection: close\r\n"),
         (true, Version::HTTP_10) => out.extend_from_slice(b"Connection: keep-alive\r\n"),
         (true, _) => {}

@@ -13,9 +13,11 @@ mod backend_graphql;
 pub mod backend_http;
 pub mod backend_http_client;
 pub mod failing;
+pub mod failover;
 mod go_names;
 mod modifier_lua;
 pub(crate) mod modifier_martian;
+mod modifier_response_headers;
 mod notes;
 mod options;
 pub mod proxy;
@@ -47,11 +49,12 @@ mod telemetry_syslog;
 mod url_query;
 pub(crate) mod validation_cel;
 mod validation_json_schema;
+pub mod websocket;
 
 pub use auth_keys::RemoteSets;
 pub use auth_revoker::{Revocations, RevokeError};
 pub(crate) use notes::{Note, Weight};
-pub use notes::{Notes, OptionNames, ReadFile, enterprise_only};
+pub use notes::{Notes, OptionNames, ReadFile, enterprise_only, ignored_by_community_edition};
 use options::Options;
 pub use retained::RetainedStates;
 pub use telemetry_access_log::{Failures, Unlogged};
@@ -149,7 +152,17 @@ pub static ENTRY: &[Feature<Wrap<NextResponder>>] = &[
         check: security_cors::check,
         wrap: security_cors::wrap,
     },
+    Feature {
+        namespace: modifier_response_headers::NAMESPACE,
+        check: modifier_response_headers::check,
+        wrap: modifier_response_headers::wrap,
+    },
     // What follows has its place elsewhere, and its options here.
+    Feature {
+        namespace: failover::NAMESPACE,
+        check: failover::check,
+        wrap: unlayered,
+    },
     Feature {
         namespace: "telemetry/logging",
         check: telemetry_logging::check,
@@ -199,6 +212,11 @@ pub static SERVICE: &[Feature<Wrap<NextResponder>>] = &[
 
 /// Around an endpoint, innermost first.
 pub static ENDPOINT: &[Feature<Wrap<NextResponder>>] = &[
+    Feature {
+        namespace: websocket::NAMESPACE,
+        check: websocket::check,
+        wrap: unlayered,
+    },
     Feature {
         namespace: telemetry_opentelemetry::NAMESPACE,
         check: telemetry_opentelemetry::check_own,
@@ -266,6 +284,11 @@ pub static BACKEND: &[Feature<Wrap<NextProxy>>] = &[
         namespace: "auth/client-credentials",
         check: auth_client_credentials::check,
         wrap: auth_client_credentials::wrap,
+    },
+    Feature {
+        namespace: failover::NAMESPACE,
+        check: failover::check,
+        wrap: unlayered,
     },
     Feature {
         namespace: "backend/http",

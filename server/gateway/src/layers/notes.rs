@@ -6,15 +6,14 @@ use krakend_document::Syntax;
 use krakend_redact::push_token;
 use serde_json::Value;
 
-use crate::config::did_you_mean;
+use crate::config::{did_you_mean, is_inert};
 
 /// Reads a file by its path as the document has it.
 pub type ReadFile<'r> = &'r dyn Fn(&str) -> io::Result<Vec<u8>>;
 
 /// Options in KrakenD's schema that only the Enterprise edition reads.
-const ENTERPRISE_OPTIONS: [&str; 7] = [
+const ENTERPRISE_OPTIONS: [&str; 6] = [
     "decompress_gzip",
-    "max_payload",
     "revoke_server_api_key",
     "revoke_server_max_retries",
     "revoke_server_max_workers",
@@ -27,6 +26,11 @@ const UNREAD_OPTIONS: [&str; 2] = ["hpkp_public_key", "leeway"];
 /// The warning about an option that only KrakenD Enterprise reads.
 pub fn enterprise_only(name: &str) -> String {
     format!("{name:?} is a feature of the Enterprise edition of KrakenD: other gateways ignore it")
+}
+
+/// The warning about a feature of KrakenD Enterprise that the embedded gateway has too.
+pub fn ignored_by_community_edition(name: &str) -> String {
+    format!("{name:?} is a feature of the Enterprise edition of KrakenD, and KrakenD CE ignores it")
 }
 
 /// The option names of a namespace.
@@ -50,6 +54,8 @@ pub(crate) enum Weight {
     Warning,
     /// An option that KrakenD's schema does not have.
     UnknownOption,
+    /// An option of the embedded gateway that KrakenD CE ignores.
+    NeedsEmbedded,
 }
 
 /// Findings within the options of one namespace.
@@ -166,6 +172,14 @@ impl Notes {
     /// A real KrakenD does it, and the embedded gateway cannot.
     pub fn lacks(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.note(Weight::Lack, pointer.into(), message.into());
+    }
+
+    /// Notes the option `name` if it is in use, for fleets whose KrakenD CE would ignore it.
+    pub fn needs_embedded(&mut self, options: &Value, name: &str) {
+        if !is_inert(&options[name]) {
+            let message = ignored_by_community_edition(name);
+            self.note(Weight::NeedsEmbedded, format!("/{name}"), message);
+        }
     }
 
     /// The first error, for a layer that cannot be had with such options.

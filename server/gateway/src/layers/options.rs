@@ -1,8 +1,13 @@
 //! Reads the options of a namespace whose reader in KrakenD skips what has another type than it expects.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use super::{Notes, OptionNames};
+use crate::config::parse_duration;
+
+const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// The options, with what is wrong with them.
 pub struct Options<'o> {
@@ -87,6 +92,38 @@ impl<'o> Options<'o> {
         members
             .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())))
             .collect()
+    }
+
+    /// A duration above zero. Anything else is an error, for features that KrakenD CE does not have.
+    pub fn duration(&mut self, key: &'static str) -> Option<Duration> {
+        let expected = r#"a duration above zero and up to 30 days, such as "10s""#;
+        self.read_strictly(key, expected, |value| {
+            let duration = parse_duration(value.as_str()?).ok()?;
+            (!duration.is_zero() && duration <= MAX_DURATION).then_some(duration)
+        })
+    }
+
+    /// A whole number up to `max`, also as text. Anything else is an error.
+    pub fn count(&mut self, key: &'static str, max: u64) -> Option<u64> {
+        self.read_strictly(key, &format!("a whole number from 0 to {max}"), |value| {
+            let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
+            number.filter(|it| *it <= max)
+        })
+    }
+
+    /// Notes an error if the option is set and `read` does not take it.
+    pub fn read_strictly<T>(
+        &mut self,
+        key: &'static str,
+        expected: &str,
+        read: impl FnOnce(&'o Value) -> Option<T>,
+    ) -> Option<T> {
+        self.known.push(key);
+        let read = read(self.options.get(key).filter(|value| !value.is_null())?);
+        if read.is_none() {
+            self.error(key, format!("{key:?} must be {expected}"));
+        }
+        read
     }
 
     /// One that is read elsewhere.

@@ -15,6 +15,7 @@ const SEQUENTIAL: &str = "sequential";
 const PROPAGATED: &str = "sequential_propagated_params";
 const STRATEGY: &str = "strategy";
 const SANDBOXED: &str = "force_sandboxed_request";
+const MAX_PAYLOAD: &str = "max_payload";
 const SHADOW: &str = "shadow";
 const SHADOW_TIMEOUT: &str = "shadow_timeout";
 
@@ -29,6 +30,8 @@ pub struct Options {
     pub propagated: Vec<String>,
     /// Works on the merged answer.
     pub flatmap: Option<Flatmap>,
+    /// The largest request body in bytes, in place of the router's; 0 for no limit.
+    pub max_payload: Option<u64>,
 }
 
 impl Options {
@@ -47,6 +50,7 @@ impl Options {
             is_sandboxed: is_v4 && options[SANDBOXED] == true,
             propagated: propagated.map(str::to_owned).collect(),
             flatmap: Flatmap::of(options),
+            max_payload: options[MAX_PAYLOAD].as_f64().map(|it| it as u64),
         }
     }
 }
@@ -64,7 +68,9 @@ pub fn check(options: &Value, notes: &mut Notes) {
     check_version_4_options(options, notes);
     proxy_static::check(options, notes);
     proxy_flatmap::check(options, notes);
+    notes.needs_embedded(options, MAX_PAYLOAD);
     let mut options = Reader::new(options, notes);
+    options.number(MAX_PAYLOAD);
     options.flag(SEQUENTIAL);
     options.leave(STRATEGY);
     options.flag(SANDBOXED);

@@ -48,6 +48,32 @@ impl RetainedStates {
         state
     }
 
+    /// As [`RetainedStates::take`], but layers with equal settings share one state.
+    pub fn share<T: Any + Send + Sync>(
+        &self,
+        settings: impl Debug,
+        new: impl FnOnce() -> T,
+    ) -> Arc<T> {
+        let key = format!("{}{settings:?}", std::any::type_name::<T>());
+        let current = self
+            .current
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&key)
+            .cloned();
+        let current = current.and_then(|it| it.downcast().ok());
+        current.unwrap_or_else(|| self.take(settings, new))
+    }
+
+    /// Every state of one type.
+    pub fn all<T: Any + Send + Sync>(&self) -> Vec<Arc<T>> {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current
+            .values()
+            .filter_map(|it| it.clone().downcast().ok())
+            .collect()
+    }
+
     pub fn finish(self) -> Self {
         Self {
             current: self.current,

@@ -9,16 +9,18 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
 use super::session::Session;
-use super::{Handler, Incoming, Port, Stage, http2};
+use super::{Handler, Incoming, Port, Stage, Upgraded, http2};
+use crate::header_values::is_event_stream;
 use crate::statistics::NO_ROUTE;
 
 /// With the kernel's nine probes, a client that has vanished is noticed after 150 seconds.
@@ -53,6 +55,8 @@ pub(super) struct Client<H> {
     is_ending: AtomicBool,
     /// There is to be no other request.
     is_over: AtomicBool,
+    /// The same, for streams that would never end by themselves.
+    pub(super) closing: CancellationToken,
     /// An answer over HTTP/2 cannot say that it is the last one.
     pub(super) end: Notify,
 }
@@ -113,6 +117,7 @@ pub(super) async fn serve<H: Handler>(
         let_in: port.clone(),
         is_ending: AtomicBool::new(false),
         is_over: AtomicBool::new(false),
+        closing: CancellationToken::new(),
         end: Notify::new(),
     });
     let Some(tls) = &port.tls else {
@@ -190,15 +195,38 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut session = Session::new(stream, port, client.activity.clone());
+    let ends_soon = || client.is_over.store(true, Ordering::Relaxed);
     let has_ended = {
         let serving = std::pin::pin!(session.run(&client));
-        let ends_soon = |_: Pin<&mut _>| client.is_over.store(true, Ordering::Relaxed);
-        drive(serving, ends_soon, &client, port, &mut signals).await
+        drive(serving, |_| ends_soon(), &client, port, &mut signals).await
     };
     // Nobody is kept from leaving once the server is gone.
-    if has_ended {
-        session.close().await;
+    if !has_ended {
+        return;
     }
+    let Some(task) = session.upgrade.take() else {
+        return session.close().await;
+    };
+    let upgraded = Upgraded {
+        stream: Box::new(session.stream),
+        buffer: session.read,
+    };
+    let _busy = client.activity.begin();
+    let mut serving = task(upgraded, client.closing.clone()).map(io::Result::Ok);
+    Box::pin(drive(
+        Pin::new(&mut serving),
+        |_| ends_soon(),
+        &client,
+        port,
+        &mut signals,
+    ))
+    .await;
+}
+
+/// Whether a response goes on until its connection must close. A stream for another method than GET, such as a model's reply,
+/// ends by itself, and its client cannot resume it.
+pub(super) fn is_endless(method: &Method, headers: &HeaderMap, length: Option<u64>) -> bool {
+    length.is_none() && method == Method::GET && is_event_stream(headers)
 }
 
 /// Goes on until the connection ends, and has it end well when it is time. False when the server is gone before.
@@ -234,6 +262,7 @@ where
         return false;
     }
     end_soon(connection.as_mut());
+    client.closing.cancel();
     let server_ends = async { while signals.stage.changed().await.is_ok() {} };
     tokio::select! {
         ended = connection => told(ended),

@@ -1,21 +1,20 @@
 //! Limits the number of client connections. Beyond the limit, health checks are still served and other requests get 503.
 
 use std::collections::VecDeque;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{HeaderValue, RETRY_AFTER};
-use http::{Request, Response, StatusCode};
-use http_body_util::Either;
+use http::StatusCode;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
+use super::Handler;
 use super::connection::{Signals, serve};
-use super::{Handler, Incoming};
-use crate::engine::{Body, render};
-use crate::statistics::{NO_ROUTE, Statistics};
+use super::proxy_protocol::read_client_address;
+use super::rejecting_handler::RejectingHandler;
 
 /// The time that idle connections get to make room for a new one.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -24,7 +23,9 @@ const EXCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Closing idle connections wakes all of them.
 const CLOSE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-const MESSAGE: &str = "the gateway has reached its max_connections; retry later";
+const OVERLOADED: &str = "the gateway has reached its max_connections; retry later";
+const NO_PROXY_HEADER: &str =
+    "the gateway expects the PROXY protocol from this address (proxy_protocol_from)";
 
 /// The limits of a server that no configuration sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,8 +128,7 @@ impl Admission {
                     _ = &mut evicted => (None, true),
                 };
                 let Some(Ok(permit)) = permit else {
-                    let rejecting =
-                        Box::pin(serve(stream, peer, OverloadHandler(handler), signals));
+                    let rejecting = Box::pin(reject(stream, peer, handler, signals));
                     // A request that has arrived is still responded to, which takes no waiting.
                     return tokio::select! {
                         biased;
@@ -139,7 +139,48 @@ impl Admission {
                 permit
             }
         };
-        serve(stream, peer, handler, signals).await;
+        let mut stream = stream;
+        match client_address(&mut stream, peer, &signals).await {
+            Ok(Some(client)) => serve(stream, client, handler, signals).await,
+            Ok(None) => {
+                let handler =
+                    RejectingHandler::new(handler, StatusCode::BAD_REQUEST, NO_PROXY_HEADER);
+                let _ = timeout(
+                    EXCESS_TIMEOUT,
+                    Box::pin(serve(stream, peer, handler, signals)),
+                )
+                .await;
+            }
+            Err(error) => {
+                tracing::debug!(%error, %peer, "a connection sent no valid PROXY protocol header")
+            }
+        }
+    }
+}
+
+/// `None` if a balancer that must name its client does not.
+async fn client_address(
+    stream: &mut TcpStream,
+    peer: SocketAddr,
+    signals: &Signals,
+) -> io::Result<Option<SocketAddr>> {
+    let is_balancer = signals
+        .port
+        .borrow()
+        .proxy_protocol_from
+        .iter()
+        .any(|it| it.contains(peer));
+    if is_balancer {
+        Box::pin(read_client_address(stream, peer)).await
+    } else {
+        Ok(Some(peer))
+    }
+}
+
+async fn reject<H: Handler>(mut stream: TcpStream, peer: SocketAddr, handler: H, signals: Signals) {
+    if let Ok(client) = client_address(&mut stream, peer, &signals).await {
+        let handler = RejectingHandler::new(handler, StatusCode::SERVICE_UNAVAILABLE, OVERLOADED);
+        serve(stream, client.unwrap_or(peer), handler, signals).await;
     }
 }
 
@@ -149,41 +190,4 @@ async fn wait_for_eviction(evicted: oneshot::Receiver<()>, is_evicted: bool) {
     }
     // Tokio learns only between tasks that a new socket is readable.
     tokio::task::yield_now().await;
-}
-
-/// Handles the one request of a connection beyond the limit.
-#[derive(Clone)]
-struct OverloadHandler<H>(H);
-
-impl<H: Handler> Handler for OverloadHandler<H> {
-    type Body = Either<H::Body, Body>;
-
-    async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<Self::Body> {
-        if self.is_health_path(request.uri().path()) {
-            return self.0.handle(request, peer).await.map(Either::Left);
-        }
-        let (status, method) = (StatusCode::SERVICE_UNAVAILABLE, request.method().as_str());
-        let statistics = self.statistics();
-        statistics.record_request(NO_ROUTE, method, status.as_u16(), Duration::ZERO, 0);
-        let mut response = render::refusal(status, MESSAGE);
-        let headers = response.headers_mut();
-        headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
-        response.map(Either::Right)
-    }
-
-    fn statistics(&self) -> &Arc<Statistics> {
-        self.0.statistics()
-    }
-
-    fn is_draining(&self) -> bool {
-        true
-    }
-
-    fn is_health_path(&self, path: &str) -> bool {
-        self.0.is_health_path(path)
-    }
-
-    fn deadline(_: &Self::Body) -> Option<Instant> {
-        None
-    }
 }

@@ -18,9 +18,10 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep, sleep_until};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::activity::Busy;
-use super::connection::{Client, Signals, drive};
+use super::connection::{Client, Signals, drive, is_endless};
 use super::{Handler, Incoming, Port};
 
 /// As in Go.
@@ -104,7 +105,13 @@ async fn respond<H: Handler>(
     });
     name_host(&mut request);
     join_cookies(&mut request);
+    let method = request.method().clone();
     let response = client.answer(request).await?;
+    let is_endless = is_endless(
+        &method,
+        response.headers(),
+        response.body().size_hint().exact(),
+    );
     if client.is_ending() {
         client.end.notify_one();
     }
@@ -112,6 +119,7 @@ async fn respond<H: Handler>(
         deadline: H::deadline(&inner),
         inner,
         unsent: Bytes::new(),
+        closing: is_endless.then(|| Box::pin(client.closing.clone().cancelled_owned())),
         send_timeout: client.send_timeout,
         _busy: busy,
     });
@@ -124,6 +132,8 @@ struct ResponseBody<B> {
     inner: B,
     /// The rest of a large frame.
     unsent: Bytes,
+    /// Ends an event stream.
+    closing: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     deadline: Option<Instant>,
     send_timeout: Duration,
     _busy: Busy,
@@ -150,6 +160,13 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         if self.unsent.is_empty() {
             set_send_deadline(None);
+            if self
+                .closing
+                .as_mut()
+                .is_some_and(|it| it.as_mut().poll(cx).is_ready())
+            {
+                return Poll::Ready(None);
+            }
             let Some(frame) = ready!(Pin::new(&mut self.inner).poll_frame(cx)?) else {
                 return Poll::Ready(None);
             };

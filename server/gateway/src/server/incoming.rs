@@ -10,6 +10,17 @@ use tokio::time::Sleep;
 
 use crate::http1::Upload;
 
+/// An adapter around a client's body.
+pub trait WrappedBody:
+    Body<Data = Bytes, Error = io::Error> + std::fmt::Debug + Send + Sync + Unpin
+{
+}
+
+impl<B: Body<Data = Bytes, Error = io::Error> + std::fmt::Debug + Send + Sync + Unpin> WrappedBody
+    for B
+{
+}
+
 /// A client's body, as it comes.
 #[derive(Debug)]
 pub enum Incoming {
@@ -18,6 +29,7 @@ pub enum Incoming {
     Http1(Upload),
     /// With the moment when all of it must have come.
     Http2(hyper::body::Incoming, Option<Pin<Box<Sleep>>>),
+    Wrapped(Box<dyn WrappedBody>),
 }
 
 impl Body for Incoming {
@@ -31,6 +43,7 @@ impl Body for Incoming {
         match self.get_mut() {
             Incoming::Nothing => Poll::Ready(None),
             Incoming::Http1(upload) => Pin::new(upload).poll_frame(cx),
+            Incoming::Wrapped(body) => Pin::new(body).poll_frame(cx),
             Incoming::Http2(body, until) => {
                 let frame = Pin::new(body).poll_frame(cx).map_err(io::Error::other);
                 let until = until.as_mut().filter(|_| frame.is_pending());
@@ -47,6 +60,7 @@ impl Body for Incoming {
             Incoming::Nothing => true,
             Incoming::Http1(upload) => upload.is_end_stream(),
             Incoming::Http2(body, _) => body.is_end_stream(),
+            Incoming::Wrapped(body) => body.is_end_stream(),
         }
     }
 
@@ -55,6 +69,7 @@ impl Body for Incoming {
             Incoming::Nothing => SizeHint::with_exact(0),
             Incoming::Http1(upload) => upload.size_hint(),
             Incoming::Http2(body, _) => body.size_hint(),
+            Incoming::Wrapped(body) => body.size_hint(),
         }
     }
 }

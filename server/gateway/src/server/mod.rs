@@ -7,16 +7,21 @@ mod connection_limit;
 mod half_close;
 mod http2;
 mod incoming;
+mod proxy_protocol;
 mod receiving;
+mod rejecting_handler;
 mod session;
 mod settings;
 mod tls;
+mod upgrade;
 
 pub use bind::{BindError, dual_stack, listen};
 pub use connection_limit::ConnectionLimits;
 pub use incoming::Incoming;
+pub use proxy_protocol::TrustedNetwork;
 pub use settings::Port;
 pub use tls::TlsSettings;
+pub(crate) use upgrade::{OnUpgrade, Upgraded, UpgradedStream};
 
 use crate::cores;
 use crate::tls::TlsError;
@@ -35,7 +40,7 @@ use tokio::task::JoinHandle;
 
 use crate::engine::{Body, Engine};
 use crate::statistics::Statistics;
-use connection::{Signals, serve};
+use connection::Signals;
 use connection_limit::ConnectionLimiter;
 
 /// How long a stopping server still answers on kept connections, so that their clients learn of it from an answer.
@@ -310,6 +315,9 @@ async fn accept<H: Handler>(
     // Clients in the queue believe that they are connected: closing the listener would reset them.
     while let Some(Ok((stream, peer))) = listener.accept().now_or_never() {
         let (handler, signals) = (handler.clone(), signals.clone());
-        let _ = cores::serve(stream, move |stream| serve(stream, peer, handler, signals));
+        let admission = limiter.admit();
+        let _ = cores::serve(stream, move |stream| {
+            admission.serve(stream, peer, handler, signals)
+        });
     }
 }

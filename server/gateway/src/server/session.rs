@@ -15,10 +15,11 @@ use tokio::time::{Instant, Sleep};
 
 use super::Handler;
 use super::activity::Activity;
-use super::connection::Client;
+use super::connection::{Client, is_endless};
 use super::half_close::HalfCloseProbe;
 use super::receiving::Receiving;
 use super::settings::Port;
+use super::upgrade::{OnUpgrade, UpgradeTask};
 use crate::http1::{self, Flaw, Out, RequestHead, Sending};
 use crate::memory_budget::Reservation;
 
@@ -57,6 +58,8 @@ pub(super) struct Session<S> {
     pub(super) is_read_closed: bool,
     /// For the head of the current request, if it is large.
     head_memory: Reservation,
+    /// Takes the connection over once [`Session::run`] has returned.
+    pub(super) upgrade: Option<UpgradeTask>,
 }
 
 struct SendDeadlines {
@@ -106,6 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             is_cut: false,
             is_read_closed: false,
             head_memory: Reservation::default(),
+            upgrade: None,
         }
     }
 
@@ -224,6 +228,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let mut is_kept = head.is_kept && is_read && !client.is_ending();
         let (mut parts, body) = answer.into_parts();
         let (size, out) = (body.size_hint().exact(), self.out.small());
+        let upgrade = parts.extensions.remove::<OnUpgrade>();
+        is_kept &= upgrade.is_none();
+        let is_endless = is_endless(&method, &parts.headers, size);
         let start = out.len();
         let sizing = http1::write_answer(&mut parts, size, (&method, version), &mut is_kept, out);
         if probe.sent > 0 {
@@ -238,7 +245,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             send_timeout: client.send_timeout,
             stalled: None,
         };
-        poll_fn(|cx| self.poll_send::<H>(&mut sending, &mut receiving, &mut deadlines, cx)).await?;
+        let sent = poll_fn(|cx| {
+            if is_endless && client.is_over() {
+                sending.end_early();
+            }
+            self.poll_send::<H>(&mut sending, &mut receiving, &mut deadlines, cx)
+        });
+        sent.await?;
+        self.upgrade = upgrade.and_then(OnUpgrade::into_task);
         if is_kept {
             poll_fn(|cx| receiving.poll_skip(self, cx)).await?;
         }

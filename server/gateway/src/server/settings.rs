@@ -5,6 +5,7 @@ use std::time::Duration;
 use krakend_document::short_namespace;
 use serde_json::{Map, Value};
 
+use super::TrustedNetwork;
 use super::session::Limits;
 use super::tls::{Tls, TlsSettings};
 use crate::config::{as_krakend_reads, parse_duration};
@@ -27,6 +28,8 @@ pub struct Port {
     pub(super) max_head_bytes: usize,
     /// HTTP/2 also without TLS.
     pub(super) h2c: bool,
+    /// The peers that begin their connections with a PROXY protocol header.
+    pub(super) proxy_protocol_from: Vec<TrustedNetwork>,
 }
 
 impl Default for Port {
@@ -37,6 +40,7 @@ impl Default for Port {
             limits: Limits::default(),
             max_head_bytes: MAX_HEAD_BYTES,
             h2c: false,
+            proxy_protocol_from: Vec::new(),
         }
     }
 }
@@ -76,7 +80,15 @@ impl Port {
             },
             max_head_bytes: max_head_bytes.unwrap_or(MAX_HEAD_BYTES),
             h2c: is_true(root, "use_h2c") || router(root).is_some_and(|it| is_true(it, "use_h2c")),
+            proxy_protocol_from: Vec::new(),
         })
+    }
+
+    /// Expects the PROXY protocol from these balancers.
+    #[must_use]
+    pub fn with_proxy_protocol_from(mut self, networks: &[TrustedNetwork]) -> Self {
+        self.proxy_protocol_from = networks.to_vec();
+        self
     }
 
     /// Whether a connection of `other` may go on under this: the same certificates are asked for and shown, apart from renewals.

@@ -126,6 +126,11 @@ impl EndpointSeries {
             row.latency.add(millis(latency));
         });
     }
+
+    /// For a stream whose request is counted already.
+    pub fn add_bytes(&self, bytes_sent: u64) {
+        self.add(|row| row.bytes_sent += bytes_sent);
+    }
 }
 
 impl BackendSeries {

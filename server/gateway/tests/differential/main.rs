@@ -10,6 +10,7 @@ mod cases;
 #[allow(dead_code, reason = "each test reads a part of what a collector gets")]
 mod collector;
 mod compare;
+mod connections;
 mod content;
 mod documents;
 mod graphql;

@@ -89,3 +89,12 @@ impl Gateway {
         read_to_end(&mut self.write(&format!("{head}{headers}\r\n")).await).await
     }
 }
+
+/// The status of a whole response.
+pub fn status(response: &str) -> u16 {
+    response
+        .split(' ')
+        .nth(1)
+        .and_then(|it| it.parse().ok())
+        .unwrap_or_else(|| panic!("no response: {response:?}"))
+}

@@ -1,13 +1,16 @@
 //! Finds the endpoint that served a new endpoint's requests before: the same route with other parameter names, or a wider one.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use krakend_gateway::CATCH_ALL;
 use serde_json::Value;
 
 /// A path and a method.
 pub(super) type EndpointKey = (String, String);
 
 const PARAMETER: &str = "{}";
+const WILDCARD: &str = "*";
 
 /// The old endpoint whose requests a new one gets.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,19 +26,16 @@ pub(super) fn predecessors<'k>(
     old: &'k BTreeMap<EndpointKey, Value>,
     new: &'k BTreeMap<EndpointKey, Value>,
 ) -> BTreeMap<&'k EndpointKey, Predecessor<'k>> {
-    let with_parameters = old.keys().filter(|it| it.0.contains('{'));
-    let candidates: Vec<_> = with_parameters.map(|it| (it, segments(it))).collect();
+    let wide = old
+        .keys()
+        .filter(|it| it.0.contains(['{', '*']) || it.0 == CATCH_ALL);
+    let candidates: Vec<_> = wide.map(|it| (it, segments(it))).collect();
     let predecessor = |key: &'k EndpointKey| {
         let own = segments(key);
-        let covers = |other: &[&str]| {
-            let mut pairs = other.iter().zip(&own);
-            other.len() == own.len() && pairs.all(|(a, b)| a == b || *a == PARAMETER)
-        };
-        let covering = candidates
-            .iter()
-            .filter(|it| it.0.1 == key.1 && covers(&it.1));
-        let parameters = |it: &[&str]| it.iter().filter(|it| **it == PARAMETER).count();
-        let (found, route) = covering.min_by_key(|it| parameters(&it.1))?;
+        let covering = candidates.iter().filter(|(other, route)| {
+            (other.1 == key.1 || other.0 == CATCH_ALL) && covers(route, &own)
+        });
+        let (found, route) = covering.min_by_key(|it| width(&it.1))?;
         Some(if *route == own && !new.contains_key(*found) {
             (key, Predecessor::Renamed(found))
         } else {
@@ -58,8 +58,61 @@ pub(super) fn successors<'k>(
     })
 }
 
+/// Whether the route `wider` matches every path that `other` does.
+fn covers(wider: &[&str], other: &[&str]) -> bool {
+    let (prefix, is_long_enough) = match wider.split_last() {
+        Some((&WILDCARD, prefix)) => (prefix, other.len() > prefix.len()),
+        _ => (wider, other.len() == wider.len()),
+    };
+    let mut pairs = prefix.iter().zip(other);
+    is_long_enough && pairs.all(|(a, b)| a == b || (*a == PARAMETER && *b != WILDCARD))
+}
+
+/// Of several routes that match a path, the one with the least width gets it.
+fn width(route: &[&str]) -> (bool, Reverse<usize>, usize) {
+    let parameters = route.iter().filter(|it| **it == PARAMETER).count();
+    (
+        route.last() == Some(&WILDCARD),
+        Reverse(route.len()),
+        parameters,
+    )
+}
+
 fn segments((path, _): &EndpointKey) -> Vec<&str> {
+    if path == CATCH_ALL {
+        return vec!["", WILDCARD];
+    }
     let segments = path.split('/');
     let segments = segments.map(|it| if it.starts_with('{') { PARAMETER } else { it });
     segments.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn endpoints(paths: &[&str]) -> BTreeMap<EndpointKey, Value> {
+        paths
+            .iter()
+            .map(|it| (((*it).into(), "GET".into()), Value::Null))
+            .collect()
+    }
+
+    #[test]
+    fn the_narrowest_remaining_route_gets_a_removed_endpoint_s_requests() {
+        let remaining = [CATCH_ALL, "/v1/*", "/v1/users/*", "/v1/users/{id}"];
+        for (removed, successor) in [
+            ("/v1/users/me", "/v1/users/{id}"),
+            ("/v1/users/me/*", "/v1/users/*"),
+            ("/v1/orders/{id}", "/v1/*"),
+            ("/v1", CATCH_ALL),
+        ] {
+            let (old, new) = (
+                endpoints(&[&remaining[..], &[removed]].concat()),
+                endpoints(&remaining),
+            );
+            let found: Vec<_> = successors(&old, &new).map(|it| it.1.0.as_str()).collect();
+            assert_eq!(found, [successor], "{removed}");
+        }
+    }
 }

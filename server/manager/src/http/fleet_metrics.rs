@@ -37,6 +37,7 @@ pub fn append(page: &mut String, state: &ClusterState) {
     fleet_families(page, &fleets);
     endpoint_families(page, &fleets);
     backend_families(page, &fleets);
+    ejection_family(page, state);
     statistics_families(page, state);
     page.push_str(end);
 }
@@ -90,6 +91,22 @@ fn totals(state: &ClusterState, fleet: &Fleet, left: &mut usize) -> Option<Total
         }
     }
     Some(out)
+}
+
+fn ejection_family(page: &mut String, state: &ClusterState) {
+    let name = "backend_host_ejected_nodes";
+    family(
+        page,
+        name,
+        "gauge",
+        "Nodes that send no requests to this backend host, because it fails",
+    );
+    for (fleet, hosts) in super::ejected_hosts::by_fleet(state) {
+        for (host, ejections) in hosts {
+            let labels = format!("fleet=\"{fleet}\",host=\"{}\"", escaped(host));
+            line(page, name, &labels, ejections.len());
+        }
+    }
 }
 
 /// As OpenMetrics wants label values.

@@ -219,6 +219,7 @@ pub fn all_alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
     found.extend(crate::licensing::alarms(&api.licensing, view));
     found.extend(alarms::of_gossip(&view.state));
     found.extend(alarms::of_drift(&view.state));
+    found.extend(super::ejected_hosts::alarms(&view.state));
     found.extend(alarms::of_nodes_not_serving(&view.state, |id| {
         api.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));

@@ -14,6 +14,7 @@ mod deadline;
 mod difference;
 mod discovery;
 mod document;
+mod ejected_hosts;
 mod endpoints;
 mod event_filter;
 mod event_stream;

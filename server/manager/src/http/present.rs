@@ -56,6 +56,7 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
             .node_profile(node.id)
             .map(|it| it.overrides.clone())
             .unwrap_or_default(),
+        ejected_hosts: super::ejected_hosts::of_node(state, node),
         desired_version: desired,
         applied_version: applied.map(|applied| applied.number),
         applied_digest: applied.map(|applied| applied.digest.to_string()),

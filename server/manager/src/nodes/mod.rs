@@ -110,6 +110,7 @@ fn heartbeat(port: &NodePort) -> wire::Heartbeat {
         ready: true,
         sent_ms: 0,
         feature_level: port.group.stale().state.meta().feature_level,
+        ejected_hosts: Vec::new(),
     }
 }
 

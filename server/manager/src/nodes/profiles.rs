@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use krakend_bundle::KEY;
 use krakend_document::{Syntax, for_each_namespace};
-use krakend_domain::{Capability, Command, NodeId, NodeProfile, PROFILE_LEVEL};
-use krakend_proto::node::Hello;
+use krakend_domain::{
+    Capability, Command, EjectedHost, MAX_EJECTED_HOSTS, NodeId, NodeProfile, PROFILE_LEVEL,
+};
+use krakend_proto::node::{Heartbeat, Hello};
 use serde_json::Value;
 
 use super::{NodePort, session::short};
@@ -25,9 +27,20 @@ pub fn of(hello: &Hello) -> NodeProfile {
     let overrides: BTreeSet<_> = overrides.collect();
     NodeProfile {
         ephemeral: hello.ephemeral,
+        ejected_hosts: Vec::new(),
         capabilities: capabilities.map(|it| short(it, MAX_NAME_CHARS)).collect(),
         overrides: overrides.into_iter().take(MAX_ENTRIES).collect(),
     }
+}
+
+pub fn ejected_hosts(heartbeat: &Heartbeat) -> Vec<EjectedHost> {
+    let hosts = heartbeat.ejected_hosts.iter().take(MAX_EJECTED_HOSTS);
+    let hosts = hosts.map(|it| EjectedHost {
+        host: short(&it.host, MAX_VALUE_CHARS),
+        reason: short(&it.reason, MAX_VALUE_CHARS),
+        since_ms: it.since_ms,
+    });
+    hosts.collect()
 }
 
 /// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
@@ -61,8 +74,18 @@ pub fn required_capabilities(document: &[u8]) -> BTreeSet<Capability> {
         "modifier/martian" if has_key(options, "header.Id") => {
             required.insert(Capability::MartianHeaderId);
         }
+        "websocket" if options["enable_direct_communication"] == true => {
+            required.insert(Capability::WebSockets);
+        }
+        "modifier/response-headers" => drop(required.insert(Capability::ResponseHeaders)),
+        "krakend-node/failover" => drop(required.insert(Capability::Failover)),
         _ => {}
     });
+    let endpoints = document["endpoints"].as_array().into_iter().flatten();
+    let mut paths = endpoints.filter_map(|it| it["endpoint"].as_str());
+    if paths.any(|it| it.ends_with("/*") || it == krakend_gateway::CATCH_ALL) {
+        required.insert(Capability::Wildcards);
+    }
     required
 }
 
@@ -85,8 +108,11 @@ mod tests {
         let extra = json!({
             "github.com/devopsfaith/krakend/transport/http/client/graphql": {},
             "modifier/martian": {"fifo.Group": {"modifiers": [{"header.Id": {}}]}},
+            "websocket": {"enable_direct_communication": true},
+            "modifier/response-headers": {},
+            "krakend-node/failover": {},
         });
-        let all = json!({"version": "4", KEY: {"render": {}}, "endpoints": [{"backend": [{"extra_config": extra}]}]});
+        let all = json!({"version": "4", KEY: {"render": {}}, "endpoints": [{"endpoint": "/a/*", "backend": [{"extra_config": extra}]}]});
         assert_eq!(
             required_capabilities(all.to_string().as_bytes()),
             Capability::ALL.into()

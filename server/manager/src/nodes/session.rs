@@ -206,7 +206,7 @@ async fn talk(
         node_id,
         certificate,
         labels,
-        profile,
+        mut profile,
     } = node;
     // With thousands of nodes not every entry may wake every session. What else an order depends on, its fleet above
     // all, is looked at with the next heartbeat.
@@ -307,6 +307,9 @@ async fn talk(
                 if let In::Goodbye(said) = incoming {
                     goodbye::leave(port, node_id, leases.until_ms(), said.for_good).await?;
                     return say(out, Out::Farewell(wire::Farewell {})).await;
+                }
+                if let In::Heartbeat(beat) = &incoming {
+                    profile.ejected_hosts = profiles::ejected_hosts(beat);
                 }
                 handle(port, node_id, guard, incoming).await?;
             }

@@ -50,6 +50,13 @@ pub struct Arguments {
         default_value_t = 0
     )]
     shutdown_delay_s: u64,
+    /// Addresses or networks of the load balancers that speak the PROXY protocol, such as 10.0.0.0/8
+    #[arg(
+        long,
+        value_name = "NETWORKS",
+        env = "KRAKEND_NODE_PROXY_PROTOCOL_FROM"
+    )]
+    proxy_protocol_from: Vec<String>,
     #[command(flatten)]
     limits: LimitSettings,
 }
@@ -123,6 +130,7 @@ async fn join_fleet(arguments: Arguments) -> ExitCode {
         max_body_bytes: arguments.limits.max_body_bytes,
         max_buffer_bytes: arguments.limits.max_buffer_bytes,
         send_timeout_s: arguments.limits.send_timeout_s,
+        proxy_protocol_from: Some(arguments.proxy_protocol_from).filter(|it| !it.is_empty()),
         log_level: (arguments.debug > 0).then(|| "debug".into()),
         ..Partial::default()
     };
@@ -178,6 +186,7 @@ async fn serve(
     options.revocations = Some(path.with_added_extension("revoked-tokens"));
     options.drain_timeout = GRACE;
     options.connection_limits = arguments.limits.install();
+    options.proxy_protocol_from = crate::settings::networks(&arguments.proxy_protocol_from)?;
     options.overrides = overrides;
     options.queues_until_configured = true;
     options.moves = match port {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use krakend_bundle::Spec;
-use krakend_gateway::StatisticsSnapshot;
+use krakend_gateway::{EjectedHost, StatisticsSnapshot};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -169,6 +169,9 @@ pub trait Runtime: Send + Sync {
         document: &[u8],
         specs: &[(String, Spec)],
     ) -> Result<(), ApplyError>;
+
+    /// The backend hosts that the embedded gateway has ejected.
+    fn ejected_hosts(&self) -> Vec<EjectedHost>;
 
     /// The `krakend` program, while that is the engine.
     fn krakend_program(&self) -> Option<PathBuf>;

@@ -257,6 +257,10 @@ impl Runtime for Host {
         self.port.is_open() && self.rendered_digest().is_some()
     }
 
+    fn ejected_hosts(&self) -> Vec<krakend_gateway::EjectedHost> {
+        self.switch.engine.ejected_hosts()
+    }
+
     async fn take_statistics(&self) -> StatisticsSnapshot {
         if let Some(krakend) = self.krakend() {
             krakend.collect().await;

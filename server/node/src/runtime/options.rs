@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use krakend_gateway::ConnectionLimits;
+use krakend_gateway::{ConnectionLimits, TrustedNetwork};
 use thiserror::Error;
 
 use super::{EngineKind, Overrides};
@@ -69,6 +69,8 @@ pub struct RuntimeOptions {
     pub drain_timeout: Duration,
     /// Of the public port.
     pub connection_limits: ConnectionLimits,
+    /// The balancers that speak the PROXY protocol on the public port.
+    pub proxy_protocol_from: Vec<TrustedNetwork>,
     /// Whether connections wait in the kernel's queue for the first configuration, instead of getting 503.
     pub queues_until_configured: bool,
 }
@@ -91,6 +93,7 @@ impl RuntimeOptions {
             krakend_health_timeout: Duration::from_secs(15),
             drain_timeout: Duration::from_secs(30),
             connection_limits: ConnectionLimits::DEFAULT,
+            proxy_protocol_from: Vec::new(),
             queues_until_configured: false,
         }
     }

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use krakend_gateway::{BindError, ConnectionLimits, Handler, Port, Server, TlsError, listen};
+use krakend_gateway::{
+    BindError, ConnectionLimits, Handler, Port, Server, TlsError, TrustedNetwork, listen,
+};
 use serde_json::{Map, Value};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedMutexGuard;
@@ -20,6 +22,7 @@ pub(super) struct PublicPort<H> {
     handler: H,
     moves: Moves,
     limits: ConnectionLimits,
+    proxy_protocol_from: Vec<TrustedNetwork>,
     /// How long requests may run on an address that is given up.
     drain_timeout: Duration,
     serving: Mutex<Serving>,
@@ -63,13 +66,19 @@ impl<H: Handler> PublicPort<H> {
             .queueing
             .take_if(|_| !options.queues_until_configured)
         {
-            let server = Server::start(listener, handler.clone(), Port::default(), limits);
+            let server = Server::start(
+                listener,
+                handler.clone(),
+                Port::default().with_proxy_protocol_from(&options.proxy_protocol_from),
+                limits,
+            );
             serving.server = Some(server.map_err(failed)?);
         }
         Ok(Self {
             handler,
             moves: options.moves,
             limits,
+            proxy_protocol_from: options.proxy_protocol_from.clone(),
             drain_timeout: options.drain_timeout,
             serving: Mutex::new(serving),
             leaving: TaskTracker::new(),
@@ -114,7 +123,7 @@ impl<H: Handler> PublicPort<H> {
     /// Reads the certificates that `document` names, and takes its address where that is another one.
     pub(super) async fn prepare(&self, document: &[u8]) -> Result<Ready, ApplyError> {
         let alone = self.changing.clone().lock_owned().await;
-        let port = load(document)?;
+        let port = load(document)?.with_proxy_protocol_from(&self.proxy_protocol_from);
         let serving = self.serving();
         if serving.server.is_none() && serving.queueing.is_none() {
             return Err(ApplyError::Stopping);

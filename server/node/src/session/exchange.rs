@@ -386,6 +386,7 @@ impl Exchange<'_> {
                 let beat = wire::Heartbeat {
                     ready,
                     sent_ms,
+                    ejected_hosts: ejected_hosts(self.follower.runtime.ejected_hosts()),
                     ..Default::default()
                 };
                 state.send(Out::Heartbeat(beat))
@@ -429,6 +430,20 @@ impl Exchange<'_> {
         }
         Ok(())
     }
+}
+
+fn ejected_hosts(hosts: Vec<krakend_gateway::EjectedHost>) -> Vec<wire::EjectedHost> {
+    let hosts = hosts.into_iter().take(krakend_domain::MAX_EJECTED_HOSTS);
+    let on_wire = hosts.map(|it| wire::EjectedHost {
+        since_ms: it
+            .since
+            .duration_since(std::time::UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_millis() as u64,
+        host: it.host,
+        reason: it.reason,
+    });
+    on_wire.collect()
 }
 
 /// What the manager said, or that the connection broke: the protocol's words for that tell nobody more.

@@ -94,6 +94,7 @@ impl Partial {
             max_body_bytes: self.max_body_bytes.or(other.max_body_bytes),
             max_buffer_bytes: self.max_buffer_bytes.or(other.max_buffer_bytes),
             send_timeout_s: self.send_timeout_s.or(other.send_timeout_s),
+            proxy_protocol_from: self.proxy_protocol_from.or(other.proxy_protocol_from),
             retry_max_s: self.retry_max_s.or(other.retry_max_s),
             log_format: self.log_format.or(other.log_format),
             log_level: self.log_level.or(other.log_level),
@@ -160,6 +161,9 @@ impl Partial {
                 max_buffer_bytes: self.max_buffer_bytes,
                 send_timeout_s: self.send_timeout_s,
             },
+            proxy_protocol_from: found.take(super::networks(
+                &self.proxy_protocol_from.unwrap_or_default(),
+            )),
             retry_max: Duration::from_secs(self.retry_max_s.unwrap_or(5).max(1)),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             log_level: found.take(level),
@@ -168,7 +172,7 @@ impl Partial {
     }
 }
 
-fn wrong(key: &'static str, value: &str, reason: String) -> SettingsError {
+pub(super) fn wrong(key: &'static str, value: &str, reason: String) -> SettingsError {
     let value = value.into();
     SettingsError::Value { key, value, reason }
 }

@@ -48,6 +48,26 @@ impl GatewayChoice {
     }
 }
 
+/// Reads `proxy_protocol_from`. Each text may hold several networks, separated by commas or blanks.
+pub(crate) fn networks(
+    texts: &[String],
+) -> Result<Vec<krakend_gateway::TrustedNetwork>, krakend_settings::SettingsError> {
+    let items = texts
+        .iter()
+        .flat_map(|it| it.split([',', ' ']))
+        .filter(|it| !it.trim().is_empty());
+    let invalid = |text| {
+        load::wrong(
+            "proxy_protocol_from",
+            text,
+            "use addresses or networks such as 10.0.0.0/8".into(),
+        )
+    };
+    items
+        .map(|it| it.parse().map_err(|_| invalid(it)))
+        .collect()
+}
+
 /// Settings as a file, the environment or flags give them; every key may be missing.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
@@ -138,6 +158,10 @@ pub struct Partial {
     /// Seconds for which a client may read nothing of its response [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub send_timeout_s: Option<NonZeroU32>,
+    /// Addresses or networks of the load balancers that speak the PROXY protocol, such as 10.0.0.0/8 [default: none]
+    #[arg(long, value_name = "NETWORKS")]
+    #[serde(deserialize_with = "texts")]
+    pub proxy_protocol_from: Option<Vec<String>>,
     /// Longest pause between two attempts to join, in seconds [default: 5]
     #[arg(long, value_name = "SECONDS")]
     pub retry_max_s: Option<u64>,
@@ -181,6 +205,7 @@ pub struct Settings {
     pub shutdown_delay: Duration,
     pub shutdown_grace: Duration,
     pub limits: LimitSettings,
+    pub proxy_protocol_from: Vec<krakend_gateway::TrustedNetwork>,
     pub retry_max: Duration,
     pub log_format: LogFormat,
     pub log_level: String,

@@ -12,6 +12,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use super::line::Answering;
 use super::outgoing::Outgoing;
 use crate::engine::body::BodyError;
+use crate::server::Upgraded;
 
 /// What is unpacked at a time: what comes out may be a thousand times larger.
 const PIECE_BYTES: usize = 4 * 1024;
@@ -63,6 +64,15 @@ impl AnswerBody {
 
     pub fn heard(self, listener: Box<dyn Listener>) -> Self {
         AnswerBody::Heard(Box::new((self, listener)))
+    }
+
+    /// The connection, if the backend has switched protocols.
+    pub fn into_upgraded(self) -> Option<Upgraded> {
+        match self {
+            AnswerBody::Plain(inner) => inner.into_upgraded(),
+            AnswerBody::Heard(heard) => heard.0.into_upgraded(),
+            AnswerBody::Packed(_) | AnswerBody::Kept(_) => None,
+        }
     }
 
     /// Unpacks it in any case.

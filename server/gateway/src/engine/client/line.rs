@@ -10,13 +10,14 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::{Bytes, BytesMut};
 use http::header::{self, HeaderValue};
 use http::uri::{Authority, Scheme};
-use http::{Method, Response, Uri, request};
+use http::{Method, Response, StatusCode, Uri, request};
 use hyper::body::{Body, Frame, SizeHint};
 use hyper_util::rt::TokioIo;
 
 use super::connect::Stream;
 use super::pool::{Sent, Shard};
 use crate::http1::{self, Length, Out, ResponseHead, Sending, Sizing};
+use crate::server::Upgraded;
 
 /// More than this is no head of an answer any more. Go takes ten times as much as of a request.
 const MAX_HEAD_BYTES: usize = 10 * 1024 * 1024;
@@ -114,7 +115,10 @@ impl<B: Sent> Line<B> {
             }
         };
         let is_kept = head.is_kept && broken.is_none();
-        let answering = Answering::new(self, head.length, sending, is_kept);
+        let mut answering = Answering::new(self, head.length, sending, is_kept);
+        if head.parts.status != StatusCode::SWITCHING_PROTOCOLS {
+            answering.let_go();
+        }
         Ok(Response::from_parts(head.parts, answering))
     }
 
@@ -241,15 +245,22 @@ impl<B: Sent> Answering<B> {
         sending: Option<Sending<B>>,
         is_kept: bool,
     ) -> Self {
-        let mut answering = Answering {
+        Answering {
             piece: length.take(&mut line.read).transpose(),
             length,
             line: Some(line),
             sending,
             is_kept,
-        };
-        answering.let_go();
-        answering
+        }
+    }
+
+    /// The connection, for a response with status 101.
+    pub(super) fn into_upgraded(self) -> Option<Upgraded> {
+        let line = self.line?;
+        Some(Upgraded {
+            stream: Box::new(line.stream),
+            buffer: line.read,
+        })
     }
 
     /// Gives the connection up once all has come.

@@ -41,6 +41,7 @@ async fn call(variables: &[(&str, String)], to: &'static str) -> Result<(), Call
         cache: None,
         exchanges: None,
         sends_again: false,
+        follows_redirects: true,
     };
     let to = Uri::from_static(to);
     let answer = exchange(

@@ -259,6 +259,7 @@ mod tests {
             body: ClientBody::Empty,
             url: url.parse().ok(),
             deadline: tokio::time::Instant::now(),
+            progress: None,
         }
     }
 

@@ -10,7 +10,7 @@ use krakend_bundle::preview_digest;
 use krakend_domain::{
     Capability, ClusterState, Digest, FleetName, GatewayKind, NodeRecord, NodeState, PROFILE_LEVEL,
 };
-use krakend_gateway::{Finding, Report, Severity, unprotected};
+use krakend_gateway::{Finding, Report, Severity, may_have_wildcards, unprotected};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -55,7 +55,19 @@ impl AdmissionQuery {
             let served = blocking(move || served_unprotected(&state, &fleet)).await?;
             require_protection(&report, &served)?;
         }
-        Ok((report, digest))
+        if !may_have_wildcards(body) {
+            return Ok((report, digest));
+        }
+        let state = Box::pin(linearizable(api, deadline(headers)?)).await?.state;
+        let (fleet, body) = (fleet.clone(), body.clone());
+        let with_removed_routes = move || {
+            let serving = state.version(&fleet, state.serving_version(&fleet));
+            match serving.and_then(|it| raw(it).ok()) {
+                Some(serving) => report.with_removed_routes(&body, &serving),
+                None => report,
+            }
+        };
+        Ok((blocking(with_removed_routes).await?, digest))
     }
 }
 

@@ -43,9 +43,10 @@ impl Rules {
     fn examine(self, body: &[u8]) -> (Report, Option<Value>) {
         match self {
             Self::Krakend => krakend_gateway::examine_before_krakend(body, Strictness::Lenient),
-            Self::Embedded | Self::Both => krakend_gateway::examine(body, Strictness::Strict),
+            Self::Embedded => krakend_gateway::examine(body, Strictness::Strict),
+            Self::Both => krakend_gateway::examine(body, Strictness::Mixed),
             Self::Either => {
-                let (strict, value) = krakend_gateway::examine(body, Strictness::Strict);
+                let (strict, value) = krakend_gateway::examine(body, Strictness::Mixed);
                 if value.is_some() {
                     return (strict, value);
                 }
@@ -66,7 +67,8 @@ fn examine_unfinished(
     is_filled_in: &dyn Fn(&str) -> bool,
 ) -> (Report, Option<Value>) {
     let strictness = match rules {
-        Rules::Embedded | Rules::Both => Strictness::Strict,
+        Rules::Embedded => Strictness::Strict,
+        Rules::Both => Strictness::Mixed,
         Rules::Krakend | Rules::Either => Strictness::Lenient,
     };
     let (mut report, value) = krakend_gateway::examine_before_krakend(body, strictness);

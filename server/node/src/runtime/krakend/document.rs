@@ -114,11 +114,9 @@ impl Document {
         let path = router
             .and_then(|r| r.get("health_path"))
             .and_then(Value::as_str);
-        Some(
-            path.filter(|p| !p.is_empty())
-                .unwrap_or("/__health")
-                .to_owned(),
-        )
+        Some(krakend_gateway::health_route(
+            path.filter(|it| !it.is_empty()).unwrap_or("/__health"),
+        ))
     }
 
     /// Whether the health check must answer 200. Otherwise any answer shows

@@ -179,6 +179,11 @@ pub fn of_level_12() -> Vec<Step> {
         capabilities: ["syntax-4".into()].into(),
         overrides: [("KRAKEND_PORT".into(), "9000".into())].into(),
         ephemeral: false,
+        ejected_hosts: vec![krakend_domain::EjectedHost {
+            host: "http://10.0.0.1:8000".into(),
+            reason: "no connection".into(),
+            since_ms: 1,
+        }],
     };
     let node_id = krakend_domain::NodeId(super::NODES[0]);
     let bundled = || "bundled".parse().expect("a name");

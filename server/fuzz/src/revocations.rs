@@ -1,0 +1,43 @@
+//! Go's gob encoding, in which revocations arrive: the messages of the RPC, and a whole filter.
+
+/// Included as a file, because the crate of the node would double the time of an instrumented build.
+#[path = "../../node/src/runtime/krakend/relay/gob.rs"]
+mod gob;
+
+use std::io::Write as _;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures::executor::block_on;
+
+use crate::Target;
+use gob::{Fields, Value, read_value};
+
+pub const GOB: Target = Target {
+    name: "gob",
+    check,
+    seeds: &[
+        b"\x03\x7f\x00\x00\x19\xff\x80\x01\x12BloomfilterRPC.Add\x01\x07\x00",
+        // A filter of three parts with 8 bits each.
+        b"\x3d\x02\x01\x12\x11\x02\x01\x01\x55\x01\x08\x01\x06\x01\x07optimal\x01\x12\x11\x02\x01\x01\x55\x01\x08\x01\x06\x01\x07optimal\x01\x12\x11\x02\x01\x01\x55\x01\x08\x01\x06\x01\x07optimal",
+    ],
+};
+
+fn check(input: &[u8]) {
+    let mut stream = input;
+    while let Ok(value) = block_on(read_value(&mut stream)) {
+        let mut fields = Fields(&value);
+        while let (Some(number), Some(bytes)) = (fields.uint(), fields.bytes()) {
+            let message = Value::default().uint(number).bytes(bytes).message(64);
+            let value = block_on(read_value(&mut &message[..])).expect("our own message");
+            let mut again = Fields(&value);
+            assert_eq!((again.uint(), again.bytes()), (Some(number), Some(bytes)));
+        }
+    }
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::none());
+    compressed.write_all(input).expect("written to memory");
+    match crate::token::engine().revoke_filter(&compressed.finish().expect("written to memory")) {
+        Ok(filled) => assert!((0.0..=1.0).contains(&filled)),
+        Err(error) => assert!(input != GOB.seeds[1], "{error}"),
+    }
+}

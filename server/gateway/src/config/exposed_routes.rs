@@ -1,0 +1,207 @@
+//! Warns where a wildcard takes requests for a path whose own endpoint is better protected: those with another method, or all of
+//! them once that endpoint is removed.
+
+use std::collections::BTreeMap;
+
+use memchr::memmem;
+
+use super::judge::Message;
+use super::model::{CATCH_ALL, Endpoint, ServiceConfig};
+use super::report::{Report, Strictness};
+use super::walk::Walk;
+use super::{read_leniently, source};
+use crate::engine::{Lookup, RouteTable};
+
+const CODE: &str = "less-protected-route";
+const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+const VALIDATOR: &str = "auth/validator";
+const PROTECTIONS: [&str; 4] = [
+    VALIDATOR,
+    "qos/ratelimit/router",
+    "security/bot-detector",
+    "validation/cel",
+];
+/// The options of a validator that narrow down whose tokens pass.
+const RESTRICTIONS: [&str; 4] = ["roles", "scopes", "audience", "issuer"];
+/// Stands for the value of a parameter, and is no literal segment of any usual route.
+const ANY_SEGMENT: &str = "~";
+
+/// False if the document certainly has no wildcard, without parsing it.
+pub fn may_have_wildcards(document: &[u8]) -> bool {
+    let has = |text: &str| memmem::find(document, text.as_bytes()).is_some();
+    has("/*\"") || has(&CATCH_ALL[1..])
+}
+
+/// Warns of the other methods of each endpoint's path. `pointers` has the JSON pointer of each endpoint.
+pub fn check_other_methods(walk: &mut Walk, config: &ServiceConfig, pointers: &[String]) {
+    if !config.endpoints.iter().any(Endpoint::is_wildcard) {
+        return;
+    }
+    let table = RouteTable::new(config);
+    for (endpoint, pointer) in config.endpoints.iter().zip(pointers) {
+        let others = METHODS.into_iter().filter(|it| *it != endpoint.method);
+        let exposed = others.filter_map(|method| {
+            let wildcard = wildcard_for(config, &table, method, endpoint)?;
+            // The same path with another method is its author's own choice.
+            let lack = lack(endpoint, wildcard).filter(|_| wildcard.route != endpoint.route)?;
+            Some(((&wildcard.endpoint, lack), method))
+        });
+        let mut methods = BTreeMap::<_, Vec<_>>::new();
+        exposed.for_each(|(key, method)| methods.entry(key).or_default().push(method));
+        for ((wildcard, lack), methods) in methods {
+            let (methods, path) = (methods.join(", "), &endpoint.endpoint);
+            let message = format!(
+                "{methods} {path} goes to {wildcard}, which lacks the {lack} of {} {path}; protect the wildcard too, or add endpoints for these methods",
+                endpoint.method
+            );
+            walk.warn(
+                CODE,
+                pointer.clone(),
+                Message::about(format!("{wildcard} {lack}"), message),
+            );
+        }
+    }
+}
+
+impl Report {
+    /// The report of `document`, with a warning for each endpoint of `serving` that it hands to a less protected wildcard.
+    #[must_use]
+    pub fn with_removed_routes(mut self, document: &[u8], serving: &[u8]) -> Self {
+        let (Some(new), Some(old), Ok(source)) = (
+            read_leniently(document),
+            read_leniently(serving),
+            source::read(document),
+        ) else {
+            return self;
+        };
+        let (old_table, new_table) = (RouteTable::new(&old), RouteTable::new(&new));
+        let mut walk = Walk::new(Strictness::Lenient);
+        for removed in &old.endpoints {
+            let (method, path) = (&removed.method, &removed.endpoint);
+            let is_served = old_table.endpoint_of(method, &sample_path(removed)) == Some(path);
+            let wildcard = wildcard_for(&new, &new_table, method, removed);
+            if let Some(wildcard) = wildcard.filter(|it| is_served && it.route != removed.route)
+                && let Some(lack) = lack(removed, wildcard)
+            {
+                let message = format!(
+                    "{method} {path} is removed, so its requests go to {}, which lacks its {lack}; keep the endpoint, or protect the wildcard too",
+                    wildcard.endpoint
+                );
+                walk.warn(CODE, "/endpoints".to_owned(), message);
+            }
+        }
+        let findings = walk.report(source.text).findings;
+        findings.into_iter().for_each(|it| self.add(it));
+        self
+    }
+}
+
+/// The wildcard that takes a request with this method for the path of `endpoint`.
+fn wildcard_for<'c>(
+    config: &'c ServiceConfig,
+    table: &RouteTable,
+    method: &str,
+    endpoint: &Endpoint,
+) -> Option<&'c Endpoint> {
+    match table.lookup(method, &sample_path(endpoint)) {
+        Lookup::Wildcard(found) => config.endpoints.get(found.index),
+        _ => None,
+    }
+}
+
+fn sample_path(endpoint: &Endpoint) -> String {
+    let segments = endpoint
+        .route
+        .split('/')
+        .map(|segment| match segment.find(['{', '*']) {
+            Some(at) => format!("{}{ANY_SEGMENT}", &segment[..at]),
+            None => segment.replace('%', "%25"),
+        });
+    segments.collect::<Vec<_>>().join("/")
+}
+
+/// The first protection of `endpoint` that `wildcard` does not have.
+fn lack(endpoint: &Endpoint, wildcard: &Endpoint) -> Option<String> {
+    let is_missing =
+        |name: &&str| endpoint.extra.get(name).is_some() && wildcard.extra.get(name).is_none();
+    if let Some(name) = PROTECTIONS.into_iter().find(is_missing) {
+        return Some(format!("{name:?}"));
+    }
+    let (own, other) = (
+        endpoint.extra.get(VALIDATOR)?,
+        wildcard.extra.get(VALIDATOR)?,
+    );
+    let differs = |name: &&str| !own[name].is_null() && own[name] != other[name];
+    let name = RESTRICTIONS.into_iter().find(differs)?;
+    Some(format!("{name:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::config::check;
+
+    fn document(endpoints: &[(&str, &Value)]) -> Vec<u8> {
+        let endpoints = endpoints.iter().map(|(route, extra)| {
+            let (method, path) = route.split_once(' ').expect("a method and a path");
+            json!({"endpoint": path, "method": method, "extra_config": extra, "backend": [{"url_pattern": "/"}]})
+        });
+        let endpoints: Vec<_> = endpoints.collect();
+        json!({"version": 3, "host": ["http://h:80"], "endpoints": endpoints})
+            .to_string()
+            .into_bytes()
+    }
+
+    fn validator(roles: &[&str]) -> Value {
+        json!({VALIDATOR: {"alg": "RS256", "jwk_url": "https://h/keys", "roles_key": "roles", "roles": roles}})
+    }
+
+    fn warnings(report: &Report) -> Vec<&str> {
+        let found = report.warnings().filter(|it| it.code == CODE);
+        found
+            .filter_map(|it| it.message.split(';').next())
+            .collect()
+    }
+
+    #[test]
+    fn another_method_that_reaches_a_less_protected_wildcard_is_a_warning() {
+        let (open, admins, users) = (json!({}), validator(&["admin"]), validator(&["user"]));
+        for (wildcard, expected) in [
+            (
+                ("POST /v1/*", &open),
+                vec![
+                    r#"POST /v1/admin/{id} goes to /v1/*, which lacks the "auth/validator" of GET /v1/admin/{id}"#,
+                ],
+            ),
+            (
+                ("GET /__catchall", &users),
+                vec![
+                    r#"POST, PUT, PATCH, DELETE /v1/admin/{id} goes to /__catchall, which lacks the "roles" of GET /v1/admin/{id}"#,
+                ],
+            ),
+            (("POST /v1/*", &admins), vec![]),
+            (("GET /v1/*", &open), vec![]),
+        ] {
+            let document = document(&[("GET /v1/admin/{id}", &admins), wildcard]);
+            assert_eq!(warnings(&check(&document, Strictness::Strict)), expected);
+        }
+    }
+
+    #[test]
+    fn a_removed_endpoint_that_reaches_a_less_protected_wildcard_is_a_warning() {
+        let (open, admins) = (json!({}), validator(&["admin"]));
+        let serving = document(&[("GET /v1/admin/*", &admins), ("GET /v1/about", &open)]);
+        for (endpoints, count) in [
+            (vec![("GET /v1/*", &open)], 1),
+            (vec![("GET /v1/*", &admins)], 0),
+            (vec![("GET /v1/*", &open), ("GET /v1/admin/*", &admins)], 0),
+        ] {
+            let document = document(&endpoints);
+            assert!(may_have_wildcards(&document));
+            let report = Report::default().with_removed_routes(&document, &serving);
+            assert_eq!(warnings(&report).len(), count, "{report}");
+        }
+    }
+}

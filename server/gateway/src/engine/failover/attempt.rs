@@ -1,0 +1,152 @@
+//! One attempt at one host: how far it got, and the copy of the request that it sends.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, SizeHint};
+
+use super::HostFailure;
+use crate::engine::body::ClientBody;
+use crate::engine::client::CallError;
+use crate::engine::exchange::{Answer, Request};
+use crate::server::Incoming;
+
+/// How far the exchange with the host got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// A layer has ended the call, such as an open circuit breaker.
+    #[default]
+    NotStarted,
+    Waiting,
+    Unsent,
+    Broken,
+    Responded(u16),
+}
+
+/// The stage of an attempt. The innermost layer sets it, because the others turn statuses and errors into one another.
+#[derive(Clone, Debug, Default)]
+pub struct AttemptProgress(Arc<Mutex<Stage>>);
+
+impl AttemptProgress {
+    pub fn set(&self, stage: Stage) {
+        *lock(&self.0) = stage;
+    }
+
+    pub fn stage(&self) -> Stage {
+        *lock(&self.0)
+    }
+
+    /// How the host failed, if it did.
+    pub fn failure(
+        &self,
+        result: &Result<Answer, CallError>,
+        failure_statuses: &[u16],
+    ) -> Option<HostFailure> {
+        match (self.stage(), result) {
+            (Stage::Responded(status), _) if failure_statuses.contains(&status) => {
+                Some(HostFailure::Status(status))
+            }
+            (Stage::Unsent, _) => Some(HostFailure::Unreachable),
+            (Stage::Broken, _) => Some(HostFailure::Broken),
+            (Stage::Waiting | Stage::Responded(_), Err(CallError::Timeout)) => {
+                Some(HostFailure::Timeout)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A request that can be sent again for as long as nothing of a streamed body was read.
+pub struct RetryableRequest {
+    /// Without a streamed body.
+    request: Request,
+    unread_body: Option<Arc<Mutex<Option<Incoming>>>>,
+}
+
+/// Takes the body from its [`RetryableRequest`] when it is first polled.
+#[derive(Debug)]
+struct LazyBody {
+    unread: Arc<Mutex<Option<Incoming>>>,
+    taken: Option<Incoming>,
+}
+
+impl RetryableRequest {
+    pub fn new(mut request: Request) -> Self {
+        let unread_body = match std::mem::replace(&mut request.body, ClientBody::Empty) {
+            ClientBody::Stream(body) => Some(Arc::new(Mutex::new(Some(body)))),
+            buffered => {
+                request.body = buffered;
+                None
+            }
+        };
+        Self {
+            request,
+            unread_body,
+        }
+    }
+
+    /// With such a body, the client too can break an attempt or make it slow.
+    pub fn has_streamed_body(&self) -> bool {
+        self.unread_body.is_some()
+    }
+
+    pub fn has_whole_body(&self) -> bool {
+        self.unread_body
+            .as_ref()
+            .is_none_or(|it| lock(it).is_some())
+    }
+
+    pub fn attempt(&self, progress: &AttemptProgress) -> Request {
+        let mut request = self.request.copy();
+        request.progress = Some(progress.clone());
+        if let Some(unread) = self.unread_body.clone() {
+            let body = LazyBody {
+                unread,
+                taken: None,
+            };
+            request.body = ClientBody::Stream(Incoming::Wrapped(Box::new(body)));
+        }
+        request
+    }
+}
+
+impl Body for LazyBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let this = self.get_mut();
+        if this.taken.is_none() {
+            this.taken = lock(&this.unread).take();
+        }
+        match &mut this.taken {
+            Some(body) => Pin::new(body).poll_frame(cx),
+            None => Poll::Ready(Some(Err(io::Error::other(
+                "an earlier attempt has read the request body",
+            )))),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.taken.as_ref().is_some_and(Body::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let unread = lock(&self.unread);
+        self.taken
+            .as_ref()
+            .or(unread.as_ref())
+            .map(Body::size_hint)
+            .unwrap_or_default()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

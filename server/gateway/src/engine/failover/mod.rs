@@ -1,0 +1,156 @@
+//! Backend health and retries: a failing host gets no requests for a while, and a request that is safe to repeat goes to another.
+//!
+//! Backends with the same hosts and options share one [`HostPool`], which outlives a configuration.
+
+mod attempt;
+mod health_check;
+mod pool_state;
+
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::time::SystemTime;
+
+use krakend_redact::without_secrets;
+use tokio::time::Instant;
+
+pub use attempt::{AttemptProgress, RetryableRequest, Stage};
+pub use pool_state::HostFailure;
+
+use super::client::HttpClient;
+use super::hosts::{Host, Hosts};
+use crate::config::Backend;
+use crate::layers::Place;
+use crate::layers::failover::FailoverOptions;
+use pool_state::PoolState;
+
+/// A backend host that gets no requests because it fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EjectedHost {
+    /// As in the statistics, such as `http://10.0.0.1:8000`.
+    pub host: String,
+    /// The failure that ejected it, in words.
+    pub reason: String,
+    /// When it was first ejected, if it has not recovered since.
+    pub since: SystemTime,
+}
+
+/// The health of one list of hosts.
+pub struct HostPool {
+    pub options: FailoverOptions,
+    /// For the health checks.
+    hosts: Hosts,
+    client: HttpClient,
+    state: Mutex<PoolState>,
+    checks_started: Once,
+}
+
+impl HostPool {
+    /// `None` for a backend without failover.
+    pub fn of(backend: &Backend, place: &Place<'_>) -> Option<Arc<Self>> {
+        let options = FailoverOptions::of(place.service, backend)?;
+        let settings = (
+            &backend.hosts,
+            &backend.discovery,
+            &options,
+            &place.service.transport,
+        );
+        Some(place.states.share(settings, || {
+            let mut client = place.client.clone();
+            client.follows_redirects = false;
+            Self {
+                hosts: Hosts::new(backend, place.statistics),
+                client,
+                state: Mutex::new(PoolState::new(options.clone())),
+                options: options.clone(),
+                checks_started: Once::new(),
+            }
+        }))
+    }
+
+    fn state(&self) -> MutexGuard<'_, PoolState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has no effect the second time, or outside a runtime.
+    pub fn start_health_checks(self: &Arc<Self>) {
+        if let (Some(_), Ok(runtime)) = (
+            &self.options.health_path,
+            tokio::runtime::Handle::try_current(),
+        ) {
+            let start = || drop(runtime.spawn(health_check::run(Arc::downgrade(self))));
+            self.checks_started.call_once(start);
+        }
+    }
+
+    /// The next host in turn that is not in `tried`. It is an ejected one only if no other is left.
+    pub fn choose(
+        &self,
+        hosts: &[Arc<Host>],
+        tried: &[Arc<Host>],
+        turn: usize,
+    ) -> Option<Arc<Host>> {
+        let (state, now) = (self.state(), Instant::now());
+        let untried = hosts
+            .iter()
+            .filter(|it| !tried.iter().any(|other| other.address == it.address));
+        let available = untried
+            .clone()
+            .filter(|it| !state.is_ejected(&it.address, now));
+        in_turn(available, turn)
+            .or_else(|| in_turn(untried, turn))
+            .cloned()
+    }
+
+    /// Adds one request's share to the retry budget, and returns whether that allows a retry.
+    pub fn deposit(&self) -> bool {
+        self.state().deposit()
+    }
+
+    /// Whether the budget allows a retry after this failure.
+    pub fn withdraw(&self, host: &Host, failure: HostFailure) -> bool {
+        self.state()
+            .withdraw(&host.address, failure, Instant::now())
+    }
+
+    pub fn record_success(&self, host: &Host) {
+        if self.state().record_success(&host.address, Instant::now()) {
+            log_recovery(host);
+        }
+    }
+
+    pub fn record_failure(&self, host: &Host, failure: HostFailure, hosts: &[Arc<Host>]) {
+        let addresses = hosts.iter().map(|it| it.address.as_str()).collect();
+        if self
+            .state()
+            .record_failure(&host.address, failure, &addresses, Instant::now())
+        {
+            tracing::warn!(
+                "the backend host {} is ejected: {failure}",
+                without_secrets(&host.address)
+            );
+        }
+    }
+
+    pub fn ejected_hosts(&self) -> Vec<EjectedHost> {
+        let state = self.state();
+        let ejected = state
+            .ejections(Instant::now())
+            .map(|(address, ejection)| EjectedHost {
+                host: without_secrets(address),
+                reason: ejection.cause.to_string(),
+                since: ejection.since,
+            });
+        ejected.collect()
+    }
+}
+
+fn in_turn<T>(mut items: impl Iterator<Item = T> + Clone, turn: usize) -> Option<T> {
+    let count = items.clone().count();
+    items.nth(turn.checked_rem(count)?)
+}
+
+fn log_recovery(host: &Host) {
+    tracing::info!(
+        "the backend host {} has recovered",
+        without_secrets(&host.address)
+    );
+}

@@ -1,0 +1,273 @@
+//! Decides which hosts are ejected, and whether the budget allows a retry. It does no I/O, and is given the time.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+
+use crate::layers::failover::FailoverOptions;
+
+/// The budget is counted in hundredths of a retry.
+const RETRY_COST: u64 = 100;
+const INITIAL_BUDGET: u64 = 10 * RETRY_COST;
+const MAX_BUDGET: u64 = 100 * RETRY_COST;
+/// Each further ejection lasts twice as long, up to this power of two.
+const MAX_DOUBLINGS: u32 = 3;
+/// A host whose ejection is over stays listed until it responds, or gets no request for this long.
+const PROBATION: Duration = Duration::from_secs(60);
+
+/// How a host failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HostFailure {
+    /// Nothing was sent.
+    #[error("no connection")]
+    Unreachable,
+    #[error("the connection broke")]
+    Broken,
+    #[error("no response in time")]
+    Timeout,
+    #[error("status {0}")]
+    Status(u16),
+    #[error("its health check fails")]
+    HealthCheck,
+}
+
+impl HostFailure {
+    /// Overload looks like this too, and ejecting most hosts would make it worse.
+    pub fn may_be_overload(self) -> bool {
+        matches!(self, Self::Timeout | Self::Status(_))
+    }
+}
+
+pub struct Ejection {
+    pub cause: HostFailure,
+    pub since: SystemTime,
+    until: Instant,
+    /// It lasts beyond `until`, up to the next health check that passes.
+    awaits_check: bool,
+    repeats: u32,
+}
+
+#[derive(Default)]
+struct HostState {
+    failed_requests: u64,
+    failed_checks: u64,
+    /// Stays until the host has recovered.
+    ejection: Option<Ejection>,
+}
+
+pub struct PoolState {
+    options: FailoverOptions,
+    /// Only those that have failed.
+    hosts: HashMap<String, HostState>,
+    budget: u64,
+}
+
+impl PoolState {
+    pub fn new(options: FailoverOptions) -> Self {
+        Self {
+            options,
+            hosts: HashMap::new(),
+            budget: INITIAL_BUDGET,
+        }
+    }
+
+    pub fn is_ejected(&self, address: &str, now: Instant) -> bool {
+        let ejection = self.hosts.get(address).and_then(|it| it.ejection.as_ref());
+        ejection.is_some_and(|it| it.awaits_check || now < it.until)
+    }
+
+    pub fn ejections(&self, now: Instant) -> impl Iterator<Item = (&str, &Ejection)> {
+        let all = self
+            .hosts
+            .iter()
+            .filter_map(|(address, it)| Some((address.as_str(), it.ejection.as_ref()?)));
+        all.filter(move |(_, it)| it.awaits_check || now < it.until + PROBATION)
+    }
+
+    pub fn deposit(&mut self) -> bool {
+        self.budget = (self.budget + self.options.retry_budget_percent).min(MAX_BUDGET);
+        self.budget >= RETRY_COST
+    }
+
+    /// A retry is free if it adds no load: nothing was sent, or it is one of those that an ejected host had in flight.
+    pub fn withdraw(&mut self, address: &str, failure: HostFailure, now: Instant) -> bool {
+        if failure == HostFailure::Unreachable
+            || (failure == HostFailure::Broken && self.is_ejected(address, now))
+        {
+            return true;
+        }
+        let left = self.budget.checked_sub(RETRY_COST);
+        self.budget = left.unwrap_or(self.budget);
+        left.is_some()
+    }
+
+    /// Returns whether the host has recovered. A response to a request from before its ejection does not end that.
+    pub fn record_success(&mut self, address: &str, now: Instant) -> bool {
+        let is_ejected = self.is_ejected(address, now);
+        let Some(host) = self.hosts.get_mut(address) else {
+            return false;
+        };
+        // Unlike a late response, a new connection shows that it is back.
+        let was_unreachable =
+            |it: &mut Ejection| it.cause == HostFailure::Unreachable && !it.awaits_check;
+        host.failed_requests = 0;
+        host.ejection
+            .take_if(|it| !is_ejected || was_unreachable(it))
+            .is_some()
+    }
+
+    /// Returns whether the host has recovered. A check does not speak for requests that got a status or a timeout.
+    pub fn record_passed_check(&mut self, address: &str) -> bool {
+        let Some(host) = self.hosts.get_mut(address) else {
+            return false;
+        };
+        host.failed_checks = 0;
+        if let Some(ejection) = &mut host.ejection {
+            ejection.awaits_check = false;
+        }
+        let has_recovered = host
+            .ejection
+            .take_if(|it| !it.cause.may_be_overload())
+            .is_some();
+        if has_recovered {
+            host.failed_requests = 0;
+        }
+        has_recovered
+    }
+
+    /// Forgets the hosts that DNS names no more.
+    pub fn retain(&mut self, all: &BTreeSet<&str>) {
+        self.hosts
+            .retain(|address, _| all.contains(address.as_str()));
+    }
+
+    /// Returns whether this ejects a host that was healthy. `all` are the hosts of the pool.
+    pub fn record_failure(
+        &mut self,
+        address: &str,
+        failure: HostFailure,
+        all: &BTreeSet<&str>,
+        now: Instant,
+    ) -> bool {
+        self.retain(all);
+        let ejected = all.iter().filter(|it| self.is_ejected(it, now)).count();
+        let max_ejected = if failure.may_be_overload() {
+            all.len() / 2
+        } else {
+            all.len().saturating_sub(1)
+        };
+        let is_ejected = self.is_ejected(address, now);
+        let host = self.hosts.entry(address.to_owned()).or_default();
+        let is_check = failure == HostFailure::HealthCheck;
+        let failures = if is_check {
+            &mut host.failed_checks
+        } else {
+            &mut host.failed_requests
+        };
+        *failures += 1;
+        let max_failures = self.options.max_failures;
+        if max_failures == 0 || (*failures < max_failures && host.ejection.is_none()) {
+            return false;
+        }
+        if let Some(ejection) = host.ejection.as_mut().filter(|_| is_ejected) {
+            ejection.awaits_check |= is_check;
+            return false;
+        }
+        let earlier = host.ejection.take();
+        if ejected >= max_ejected {
+            return false;
+        }
+        let repeats = earlier
+            .as_ref()
+            .map_or(0, |it| (it.repeats + 1).min(MAX_DOUBLINGS));
+        host.ejection = Some(Ejection {
+            cause: failure,
+            since: earlier.as_ref().map_or_else(SystemTime::now, |it| it.since),
+            until: now + self.options.ejection_time * (1 << repeats),
+            awaits_check: is_check,
+            repeats,
+        });
+        earlier.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::HostFailure::{Broken, HealthCheck, Status, Unreachable};
+    use super::*;
+
+    const HOSTS: [&str; 3] = ["a", "b", "c"];
+    const EJECTION_TIME: Duration = Duration::from_secs(10);
+
+    fn pool() -> PoolState {
+        PoolState::new(FailoverOptions {
+            max_failures: 3,
+            ejection_time: EJECTION_TIME,
+            retries: 2,
+            retry_budget_percent: 20,
+            attempt_timeout: None,
+            failure_statuses: vec![503],
+            health_path: None,
+            health_interval: EJECTION_TIME,
+            health_timeout: EJECTION_TIME,
+        })
+    }
+
+    fn fail(pool: &mut PoolState, host: &str, failure: HostFailure, times: usize, now: Instant) {
+        for _ in 0..times {
+            pool.record_failure(host, failure, &HOSTS.into(), now);
+        }
+    }
+
+    #[test]
+    fn only_failures_in_a_row_eject_and_each_further_ejection_lasts_longer() {
+        let (mut pool, mut now) = (pool(), Instant::now());
+        fail(&mut pool, "a", Broken, 2, now);
+        pool.record_success("a", now);
+        fail(&mut pool, "a", Broken, 2, now);
+        assert!(!pool.is_ejected("a", now));
+        for factor in [1, 2, 4, 8, 8] {
+            fail(&mut pool, "a", Broken, 1, now);
+            assert!(!pool.record_success("a", now), "a late response");
+            now += EJECTION_TIME * factor;
+            assert!(
+                pool.is_ejected("a", now - Duration::from_secs(1)) && !pool.is_ejected("a", now)
+            );
+            assert_eq!(pool.ejections(now).count(), 1);
+        }
+        assert!(pool.record_success("a", now));
+        assert_eq!(pool.ejections(now).count(), 0);
+    }
+
+    #[test]
+    fn the_last_host_stays_and_statuses_eject_half_at_most() {
+        for (failure, ejected) in [(Unreachable, 2), (HealthCheck, 2), (Status(503), 1)] {
+            let (mut pool, now) = (pool(), Instant::now());
+            HOSTS
+                .iter()
+                .for_each(|it| fail(&mut pool, it, failure, 10, now));
+            assert_eq!(pool.ejections(now).count(), ejected, "{failure}");
+        }
+    }
+
+    #[test]
+    fn a_failing_check_holds_a_host_out_and_a_passing_one_excuses_no_status() {
+        let (mut pool, now) = (pool(), Instant::now());
+        fail(&mut pool, "a", Status(503), 3, now);
+        fail(&mut pool, "b", HealthCheck, 3, now);
+        assert!(pool.is_ejected("b", now + EJECTION_TIME * 100));
+        assert!(pool.record_passed_check("b") && !pool.is_ejected("b", now));
+        assert!(!pool.record_passed_check("a") && pool.is_ejected("a", now));
+    }
+
+    #[test]
+    fn retries_that_add_load_stay_within_the_budget() {
+        let (mut pool, now) = (pool(), Instant::now());
+        let retries = (0..1_000).filter(|_| pool.deposit() && pool.withdraw("a", Status(503), now));
+        assert_eq!(retries.count(), 210);
+        assert!(!pool.withdraw("a", Broken, now) && pool.withdraw("a", Unreachable, now));
+        fail(&mut pool, "a", Broken, 3, now);
+        assert!(pool.withdraw("a", Broken, now));
+    }
+}

@@ -1,0 +1,226 @@
+//! Compresses responses for clients that accept gzip.
+
+use std::io::Write as _;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::{self, HeaderMap, HeaderValue};
+use http::{Method, Response};
+use hyper::body::{Body as _, Frame};
+
+use super::body::{Body, BodyError};
+use super::exchange::{NextResponder, Responder, Visit};
+use crate::config::GzipProfile;
+use crate::header_values::{first_text, has_token, is_event_stream, items};
+use crate::memory_budget::Reservation;
+
+/// A smaller body fits into one packet anyway.
+const MIN_BYTES: u64 = 1_024;
+/// The input that is compressed before other requests get the thread.
+const SLICE_BYTES: usize = 32 * 1024;
+/// The window and the tables of one encoder.
+const ENCODER_BYTES: usize = 320 * 1024;
+/// Beside `text/*`. Images, archives and the like are compressed already.
+const TEXT_SUBTYPES: [&str; 6] = [
+    "json",
+    "xml",
+    "yaml",
+    "javascript",
+    "graphql",
+    "x-www-form-urlencoded",
+];
+
+struct Gzip {
+    level: Compression,
+    next: NextResponder,
+}
+
+/// Another body, compressed as it is polled.
+#[derive(Debug)]
+pub struct GzipBody {
+    pub inner: Body,
+    /// `None` once the trailer is out.
+    encoder: Option<GzEncoder<Vec<u8>>>,
+    uncompressed: Bytes,
+    /// Whether the encoder holds input that the client cannot decode yet.
+    is_unflushed: bool,
+    must_yield: bool,
+    _memory: Reservation,
+}
+
+pub fn wrap(profile: Option<GzipProfile>, next: NextResponder) -> NextResponder {
+    let level = match profile {
+        None => return next,
+        Some(GzipProfile::Speed) => Compression::fast(),
+        Some(GzipProfile::Balanced) => Compression::new(4),
+        Some(GzipProfile::Compression) => Compression::best(),
+    };
+    Arc::new(Gzip { level, next })
+}
+
+impl Responder for Gzip {
+    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+        let is_accepted = visit.parts.method != Method::HEAD && accepts_gzip(&visit.parts.headers);
+        let responding = self.next.respond(visit);
+        responding
+            .map(move |response| self.compress(response, is_accepted))
+            .boxed()
+    }
+}
+
+impl Gzip {
+    fn compress(&self, mut response: Response<Body>, is_accepted: bool) -> Response<Body> {
+        if !is_compressible(&response) {
+            return response;
+        }
+        let headers = response.headers_mut();
+        if !has_token(headers, header::VARY, "accept-encoding") {
+            headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        }
+        // Without memory for an encoder, the response goes out as it is.
+        let Some(Ok(memory)) = is_accepted.then(|| Reservation::of(ENCODER_BYTES)) else {
+            return response;
+        };
+        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        headers.remove(header::CONTENT_LENGTH);
+        headers.remove(header::ACCEPT_RANGES);
+        // A strong validator names exact bytes.
+        if let Some(tag) = headers
+            .get_mut(header::ETAG)
+            .filter(|it| !it.as_bytes().starts_with(b"W/"))
+            && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+        {
+            *tag = weak;
+        }
+        response.map(|body| {
+            body.compressed(|inner| GzipBody {
+                inner,
+                encoder: Some(GzEncoder::new(Vec::new(), self.level)),
+                uncompressed: Bytes::new(),
+                is_unflushed: false,
+                must_yield: false,
+                _memory: memory,
+            })
+        })
+    }
+}
+
+/// By RFC 9110, section 12.5.3: `gzip` itself counts before `*`, and a weight of zero refuses.
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let is_wanted = |wanted: &str| {
+        items(headers, header::ACCEPT_ENCODING, b',').find_map(|item| {
+            let mut parts = str::from_utf8(item).ok()?.split(';').map(str::trim);
+            parts.next().filter(|it| it.eq_ignore_ascii_case(wanted))?;
+            let weight = parts.find_map(|it| it.strip_prefix(['q', 'Q'])?.strip_prefix('='));
+            Some(weight.is_none_or(|it| it.parse::<f32>().is_ok_and(|it| it > 0.0)))
+        })
+    };
+    is_wanted("gzip")
+        .or_else(|| is_wanted("*"))
+        .unwrap_or(false)
+}
+
+fn is_compressible(response: &Response<Body>) -> bool {
+    let (headers, status) = (response.headers(), response.status().as_u16());
+    let is_whole = status >= 200 && !matches!(status, 204 | 206 | 304);
+    let is_large = response
+        .body()
+        .size_hint()
+        .exact()
+        .is_none_or(|it| it >= MIN_BYTES);
+    let is_text = || {
+        let content_type = first_text(headers, header::CONTENT_TYPE).to_ascii_lowercase();
+        let media_type = content_type.split(';').next().unwrap_or_default().trim();
+        media_type.starts_with("text/") || TEXT_SUBTYPES.iter().any(|it| media_type.ends_with(it))
+    };
+    is_whole
+        && is_large
+        && is_text()
+        && !is_event_stream(headers)
+        && !headers.contains_key(header::CONTENT_ENCODING)
+        && !has_token(headers, header::CACHE_CONTROL, "no-transform")
+}
+
+impl GzipBody {
+    pub fn is_end_stream(&self) -> bool {
+        self.encoder.is_none()
+    }
+
+    pub fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        while let Some(encoder) = &mut self.encoder {
+            if std::mem::take(&mut self.must_yield) {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            if !self.uncompressed.is_empty() {
+                let slice = self
+                    .uncompressed
+                    .split_to(self.uncompressed.len().min(SLICE_BYTES));
+                encoder.write_all(&slice).map_err(BodyError::Compression)?;
+                (self.is_unflushed, self.must_yield) = (true, slice.len() == SLICE_BYTES);
+            } else {
+                match Pin::new(&mut self.inner).poll_frame(cx)? {
+                    Poll::Ready(Some(frame)) => {
+                        self.uncompressed = frame.into_data().unwrap_or_default()
+                    }
+                    Poll::Ready(None) => return Poll::Ready(self.finish()),
+                    // A backend that streams slowly must not be held up.
+                    Poll::Pending if std::mem::take(&mut self.is_unflushed) => {
+                        encoder.flush().map_err(BodyError::Compression)?;
+                        return Poll::Ready(Some(Ok(Frame::data(
+                            std::mem::take(encoder.get_mut()).into(),
+                        ))));
+                    }
+                    Poll::Pending => return Poll::Pending,
+                }
+            }
+            if encoder.get_ref().len() >= SLICE_BYTES {
+                return Poll::Ready(Some(Ok(Frame::data(
+                    std::mem::take(encoder.get_mut()).into(),
+                ))));
+            }
+        }
+        Poll::Ready(None)
+    }
+
+    fn finish(&mut self) -> Option<Result<Frame<Bytes>, BodyError>> {
+        let rest = self
+            .encoder
+            .take()?
+            .finish()
+            .map_err(BodyError::Compression);
+        Some(rest.map(|it| Frame::data(it.into())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_weight_of_zero_refuses_gzip() {
+        for (accepted, expected) in [
+            ("br, GZIP ; q=0.5", true),
+            ("*", true),
+            ("gzip;q=0, *", false),
+            ("*;q=0.0", false),
+            ("identity", false),
+            ("", false),
+        ] {
+            let headers = HeaderMap::from_iter([(
+                header::ACCEPT_ENCODING,
+                HeaderValue::from_static(accepted),
+            )]);
+            assert_eq!(accepts_gzip(&headers), expected, "{accepted}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The WebSocket handshake (RFC 6455). It goes to the backend like any no-op request; after its 101, `relay` joins the connections.
+
+mod relay;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::FutureExt as _;
+use http::header::{self, HeaderMap, HeaderValue};
+use http::{Response, StatusCode, Version};
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+
+use super::body::Body;
+use super::client::CallError;
+use super::exchange::{Answer, Visit};
+use super::render;
+use crate::header_values::{has_token, items};
+use crate::layers::websocket::WebSocketOptions;
+use crate::server::OnUpgrade;
+
+const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
+const VERSION: HeaderValue = HeaderValue::from_static("13");
+
+static OPEN: AtomicU64 = AtomicU64::new(0);
+
+/// The WebSockets that this process relays.
+pub fn open_websockets() -> u64 {
+    OPEN.load(Ordering::Relaxed)
+}
+
+/// Counts in [`open_websockets`] until it is dropped.
+struct OpenSocket;
+
+impl OpenSocket {
+    fn new() -> Self {
+        OPEN.fetch_add(1, Ordering::Relaxed);
+        Self
+    }
+}
+
+impl Drop for OpenSocket {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A client's valid request to open a socket.
+pub struct Handshake {
+    /// The `Sec-WebSocket-Accept` that the backend must send.
+    accept_key: String,
+    options: WebSocketOptions,
+}
+
+impl Handshake {
+    /// `None` for any other request. Leaves only the allowed subprotocols in it.
+    pub fn read(visit: &mut Visit, options: &WebSocketOptions) -> Option<Self> {
+        let headers = &mut visit.parts.headers;
+        let is_upgrade = visit.parts.version == Version::HTTP_11
+            && visit.body.is_none()
+            && has_token(headers, header::CONNECTION, "upgrade")
+            && has_token(headers, header::UPGRADE, "websocket")
+            && headers.get(header::SEC_WEBSOCKET_VERSION) == Some(&VERSION);
+        let key = headers
+            .get(header::SEC_WEBSOCKET_KEY)
+            .filter(|_| is_upgrade)?;
+        let accept_key = derive_accept_key(key.as_bytes());
+        if !options.subprotocols.is_empty() {
+            let offered = items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',');
+            let allowed = offered.filter(|it| {
+                options
+                    .subprotocols
+                    .iter()
+                    .any(|name| name.as_bytes() == *it)
+            });
+            let allowed = HeaderValue::from_bytes(&allowed.collect::<Vec<_>>().join(&b", "[..]));
+            headers.remove(header::SEC_WEBSOCKET_PROTOCOL);
+            if let Some(allowed) = allowed.ok().filter(|it| !it.is_empty()) {
+                headers.insert(header::SEC_WEBSOCKET_PROTOCOL, allowed);
+            }
+        }
+        Some(Self {
+            accept_key,
+            options: options.clone(),
+        })
+    }
+
+    /// Takes the connection out of a backend's 101, and returns the task that relays it once the client has the response.
+    pub fn accept(self, answer: &mut Answer) -> Result<OnUpgrade, CallError> {
+        let is_accepted = answer
+            .headers
+            .get(header::SEC_WEBSOCKET_ACCEPT)
+            .is_some_and(|it| *it == self.accept_key);
+        let backend = answer.body.take().and_then(Body::into_upgraded);
+        let backend = backend
+            .filter(|_| is_accepted)
+            .ok_or(CallError::BadHandshake)?;
+        answer.headers.insert(header::UPGRADE, WEBSOCKET);
+        let open = OpenSocket::new();
+        Ok(OnUpgrade::new(move |client, shutdown| {
+            let relaying = async move {
+                let _open = open;
+                relay::run(client, backend, &self.options, shutdown).await;
+            };
+            relaying.boxed()
+        }))
+    }
+}
+
+/// The response to a request that is no handshake.
+pub fn upgrade_required() -> Response<Body> {
+    let message = "this endpoint takes WebSocket connections, of version 13 over HTTP/1.1";
+    let mut response = render::refusal(StatusCode::UPGRADE_REQUIRED, message);
+    response
+        .headers_mut()
+        .insert(header::SEC_WEBSOCKET_VERSION, VERSION);
+    response
+}
+
+/// Makes a backend request a handshake. It offers no compression, which would hide the size of messages.
+pub fn request_upgrade(headers: &mut HeaderMap) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(header::UPGRADE, WEBSOCKET);
+    headers.insert(header::SEC_WEBSOCKET_VERSION, VERSION);
+    headers.remove(header::SEC_WEBSOCKET_EXTENSIONS);
+}

@@ -1,0 +1,304 @@
+//! Relays WebSocket frames in both directions.
+//!
+//! Payloads are streamed as they are, masked or not, so a socket needs two small buffers whatever the size of its messages. Frame
+//! headers are read to limit a message's size, and to put the gateway's own pings and close frames between two frames.
+
+use std::future::poll_fn;
+use std::io::Cursor;
+use std::pin::pin;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame, FrameHeader};
+use tokio_util::sync::CancellationToken;
+
+use crate::http1;
+use crate::layers::websocket::WebSocketOptions;
+use crate::server::{Upgraded, UpgradedStream};
+
+/// The pongs with this payload respond to the gateway's pings, and are not relayed.
+const PING_PAYLOAD: &[u8] = b"krakend-node";
+const MAX_CONTROL_BYTES: u64 = 125;
+const MAX_READ_BYTES: usize = 64 * 1024;
+/// For the other direction to end, once one has.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Closing a socket with unread data resets it, which can destroy the close frame on its way.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Why the gateway closes a socket itself.
+#[derive(Clone, Copy, Debug)]
+enum CloseReason {
+    Shutdown,
+    ClientLost,
+    BackendLost,
+    InvalidFrame,
+    MessageTooLarge,
+}
+
+/// Lets either direction make both send a close frame.
+#[derive(Default)]
+struct CloseSignal {
+    reason: OnceLock<CloseReason>,
+    token: CancellationToken,
+}
+
+/// One direction.
+struct Pump<'r> {
+    reader: ReadHalf<UpgradedStream>,
+    buffer: BytesMut,
+    writer: WriteHalf<UpgradedStream>,
+    is_from_client: bool,
+    last_read: Instant,
+    /// The part of the current message that has passed.
+    message_bytes: u64,
+    /// Whether the writer's peer has a part of a frame, so that no other may be written.
+    is_inside_frame: bool,
+    options: &'r WebSocketOptions,
+    close: &'r CloseSignal,
+}
+
+/// Returns when both connections are closed.
+pub async fn run(
+    client: Upgraded,
+    backend: Upgraded,
+    options: &WebSocketOptions,
+    shutdown: CancellationToken,
+) {
+    let close = CloseSignal::default();
+    let (client_reader, client_writer) = tokio::io::split(client.stream);
+    let (backend_reader, backend_writer) = tokio::io::split(backend.stream);
+    let pump = |reader, buffer, writer, is_from_client| Pump {
+        reader,
+        buffer,
+        writer,
+        is_from_client,
+        last_read: Instant::now(),
+        message_bytes: 0,
+        is_inside_frame: false,
+        options,
+        close: &close,
+    };
+    let mut upstream = pump(client_reader, client.buffer, backend_writer, true);
+    let mut downstream = pump(backend_reader, backend.buffer, client_writer, false);
+    {
+        let one_ended = CancellationToken::new();
+        let mut both = pin!(async {
+            tokio::join!(
+                async {
+                    upstream.run().await;
+                    one_ended.cancel();
+                },
+                async {
+                    downstream.run().await;
+                    one_ended.cancel();
+                },
+            );
+        });
+        let deadline = async {
+            tokio::select! {
+                () = one_ended.cancelled() => {}
+                () = shutdown.cancelled() => close.request(CloseReason::Shutdown),
+            }
+            tokio::time::sleep(CLOSE_TIMEOUT).await;
+        };
+        tokio::select! {
+            () = &mut both => {}
+            () = deadline => {}
+        }
+    }
+    let _ = timeout(DRAIN_TIMEOUT, async {
+        tokio::join!(upstream.drain(), downstream.drain())
+    })
+    .await;
+}
+
+impl CloseReason {
+    fn frame(self) -> Frame {
+        let (code, reason) = match self {
+            Self::Shutdown => (CloseCode::Away, "the gateway is shutting down"),
+            Self::ClientLost => (CloseCode::Away, "the client's connection was lost"),
+            Self::BackendLost => (CloseCode::Error, "the backend's connection was lost"),
+            Self::InvalidFrame => (CloseCode::Protocol, "a frame is invalid"),
+            Self::MessageTooLarge => (CloseCode::Size, "a message exceeds max_message_size"),
+        };
+        Frame::close(Some(CloseFrame {
+            code,
+            reason: reason.into(),
+        }))
+    }
+}
+
+impl CloseSignal {
+    /// The first reason counts.
+    fn request(&self, reason: CloseReason) {
+        let _ = self.reason.set(reason);
+        self.token.cancel();
+    }
+}
+
+impl Pump<'_> {
+    /// Returns when it has relayed or sent a close frame, or cannot.
+    async fn run(&mut self) {
+        let Err(reason) = self.relay_until_close().await else {
+            return;
+        };
+        self.close.request(reason);
+        if !self.is_inside_frame {
+            let reason = *self.close.reason.get().unwrap_or(&reason);
+            let _ = self.send(reason.frame()).await;
+        }
+    }
+
+    async fn relay_until_close(&mut self) -> Result<(), CloseReason> {
+        let (period, close) = (self.options.ping_period, self.close);
+        let mut pings = interval_at(
+            Instant::now() + period,
+            period.max(Duration::from_millis(1)),
+        );
+        pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                () = close.token.cancelled() => return Err(CloseReason::Shutdown),
+                _ = pings.tick() => self.send(Frame::ping(PING_PAYLOAD)).await?,
+                head = self.read_head() => {
+                    let head = head?;
+                    self.relay(&head).await?;
+                    if head.header.opcode == OpCode::Control(Control::Close) {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Reads until the buffer begins with a data frame's header, or a whole control frame. It may be cancelled.
+    async fn read_head(&mut self) -> Result<FrameHead, CloseReason> {
+        loop {
+            let mut cursor = Cursor::new(&self.buffer[..]);
+            let parsed = FrameHeader::parse(&mut cursor).map_err(|_| CloseReason::InvalidFrame)?;
+            if let Some((header, payload_bytes)) = parsed {
+                let head = FrameHead {
+                    header,
+                    header_bytes: cursor.position() as usize,
+                    payload_bytes,
+                };
+                let is_control = matches!(head.header.opcode, OpCode::Control(_));
+                if head.header.mask.is_some() != self.is_from_client
+                    || (is_control && payload_bytes > MAX_CONTROL_BYTES)
+                {
+                    return Err(CloseReason::InvalidFrame);
+                }
+                if !is_control || self.buffer.len() as u64 >= head.frame_bytes() {
+                    return Ok(head);
+                }
+            }
+            http1::release_if_large(&mut self.buffer);
+            self.read(http1::HEAD_ROOM).await?;
+        }
+    }
+
+    async fn relay(&mut self, head: &FrameHead) -> Result<(), CloseReason> {
+        if head.is_own_pong(&self.buffer) {
+            self.buffer.advance(head.frame_bytes() as usize);
+            return Ok(());
+        }
+        if self.is_from_client && matches!(head.header.opcode, OpCode::Data(_)) {
+            let message_bytes = self.message_bytes.saturating_add(head.payload_bytes);
+            if message_bytes > self.options.max_message_bytes {
+                return Err(CloseReason::MessageTooLarge);
+            }
+            self.message_bytes = if head.header.is_final {
+                0
+            } else {
+                message_bytes
+            };
+        }
+        self.is_inside_frame = true;
+        let mut left = head.frame_bytes();
+        while left > 0 {
+            let wanted = usize::try_from(left).unwrap_or(usize::MAX);
+            if self.buffer.is_empty() {
+                self.read(wanted.clamp(http1::HEAD_ROOM, MAX_READ_BYTES))
+                    .await?;
+            }
+            let piece = self.buffer.split_to(wanted.min(self.buffer.len()));
+            self.write(&piece).await?;
+            left -= piece.len() as u64;
+        }
+        self.is_inside_frame = false;
+        Ok(())
+    }
+
+    async fn read(&mut self, room: usize) -> Result<(), CloseReason> {
+        let (limit, lost) = if self.is_from_client {
+            (self.options.client_timeout, CloseReason::ClientLost)
+        } else {
+            (self.options.backend_timeout, CloseReason::BackendLost)
+        };
+        let reading = poll_fn(|cx| http1::fill(&mut self.reader, &mut self.buffer, room, cx));
+        let Ok(Ok(1..)) = timeout_at(self.last_read + limit, reading).await else {
+            return Err(lost);
+        };
+        self.last_read = Instant::now();
+        Ok(())
+    }
+
+    /// Writes a frame of the gateway's own.
+    async fn send(&mut self, mut frame: Frame) -> Result<(), CloseReason> {
+        frame.header_mut().mask = self.is_from_client.then(rand::random);
+        let mut bytes = Vec::new();
+        frame
+            .format(&mut bytes)
+            .map_err(|_| CloseReason::InvalidFrame)?;
+        self.is_inside_frame = true;
+        self.write(&bytes).await?;
+        self.is_inside_frame = false;
+        Ok(())
+    }
+
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), CloseReason> {
+        let writing = async {
+            self.writer.write_all(bytes).await?;
+            self.writer.flush().await
+        };
+        match timeout(self.options.write_timeout, writing).await {
+            Ok(Ok(())) => Ok(()),
+            _ if self.is_from_client => Err(CloseReason::BackendLost),
+            _ => Err(CloseReason::ClientLost),
+        }
+    }
+
+    async fn drain(&mut self) {
+        let _ = self.writer.shutdown().await;
+        let _ = tokio::io::copy(&mut self.reader, &mut tokio::io::sink()).await;
+    }
+}
+
+/// The header of the frame at the beginning of a buffer.
+struct FrameHead {
+    header: FrameHeader,
+    header_bytes: usize,
+    payload_bytes: u64,
+}
+
+impl FrameHead {
+    fn frame_bytes(&self) -> u64 {
+        self.payload_bytes.saturating_add(self.header_bytes as u64)
+    }
+
+    fn is_own_pong(&self, buffer: &[u8]) -> bool {
+        let mask = self.header.mask.unwrap_or_default();
+        let payload = buffer[self.header_bytes..].iter().take(PING_PAYLOAD.len());
+        let unmasked = payload
+            .zip(mask.iter().cycle())
+            .map(|(byte, key)| byte ^ key);
+        self.header.opcode == OpCode::Control(Control::Pong)
+            && self.payload_bytes == PING_PAYLOAD.len() as u64
+            && unmasked.eq(PING_PAYLOAD.iter().copied())
+    }
+}

@@ -1,0 +1,243 @@
+//! Routes that end in `/*`, and the catch-all.
+//!
+//! The longest prefix wins. A backend may read a path more loosely than the router: without regard to case, decoded twice, or
+//! with `\` for `/`. So a wildcard takes a request only if it would also win for the path as such a backend reads it. Otherwise
+//! `/v1/Admin` would get around the token check of `/v1/admin`.
+
+use std::borrow::Cow;
+
+use matchit::Router;
+use percent_encoding::percent_decode_str;
+
+use super::escape::decode;
+use super::exchange::Params;
+use crate::config::CATCH_ALL;
+
+/// The parameter that holds the rest of the path, as the client encoded it.
+pub const REST: &str = "*";
+/// More layers of percent-encoding than a chain of proxies would remove.
+const MAX_DECODINGS: usize = 4;
+
+/// The wildcards of a route table, and the loose spellings of all its routes.
+#[derive(Default)]
+pub(super) struct Wildcards {
+    methods: Vec<(String, MethodRoutes)>,
+    catch_all: Option<usize>,
+    /// The slashes in the longest prefix.
+    max_depth: usize,
+}
+
+#[derive(Default)]
+struct MethodRoutes {
+    /// The index of each prefix's route, and the prefix folded.
+    prefixes: Router<(usize, String)>,
+    folded_prefixes: Router<String>,
+    folded_exact: Router<()>,
+}
+
+/// A wildcard that takes a request.
+#[derive(Debug, PartialEq)]
+pub(crate) struct WildcardMatch {
+    pub index: usize,
+    /// Decoded, without [`REST`].
+    pub params: Params,
+    pub rest: String,
+}
+
+/// Why no wildcard takes a request.
+#[derive(Debug, PartialEq)]
+pub(super) enum WildcardMiss {
+    /// None has its prefix, or the path is another spelling of a more specific route.
+    NoRoute,
+    /// The path has `.` or `..` in some spelling.
+    DotSegment,
+}
+
+/// Whether a route belongs here. The router's own `/__debug/*` and `/__echo/*` follow gin instead.
+pub(super) fn is_wildcard(route: &str) -> bool {
+    route == CATCH_ALL || (route.ends_with("/*") && !matches!(route, "/__debug/*" | "/__echo/*"))
+}
+
+impl Wildcards {
+    /// Returns false if another wildcard takes the same requests.
+    pub fn insert(&mut self, method: &str, route: &str, index: usize) -> bool {
+        let Some(prefix) = route.strip_suffix('*') else {
+            return *self.catch_all.get_or_insert(index) == index;
+        };
+        let folded = fold_route(prefix);
+        self.max_depth = self.max_depth.max(prefix.matches('/').count());
+        let routes = self.routes_mut(method);
+        // Of two prefixes that fold alike, one entry stands for both.
+        let _ = routes
+            .folded_prefixes
+            .insert(folded.clone(), folded.clone());
+        routes.prefixes.insert(prefix, (index, folded)).is_ok()
+    }
+
+    /// Keeps every spelling of an exact route from the wildcards.
+    pub fn reserve(&mut self, method: &str, route: &str) {
+        let _ = self
+            .routes_mut(method)
+            .folded_exact
+            .insert(fold_route(route), ());
+    }
+
+    fn routes_mut(&mut self, method: &str) -> &mut MethodRoutes {
+        let known = self.methods.iter().position(|it| it.0 == method);
+        let at = known.unwrap_or_else(|| {
+            self.methods
+                .push((method.to_owned(), MethodRoutes::default()));
+            self.methods.len() - 1
+        });
+        &mut self.methods[at].1
+    }
+
+    fn routes(&self, method: &str) -> Option<&MethodRoutes> {
+        self.methods
+            .iter()
+            .find(|it| it.0 == method)
+            .map(|it| &it.1)
+    }
+
+    /// Whether `path`, which is decoded, is a prefix without its last slash.
+    pub fn lacks_only_slash(&self, method: &str, path: &str) -> bool {
+        self.routes(method)
+            .is_some_and(|it| it.prefixes.at(&format!("{path}/")).is_ok())
+    }
+
+    /// `path` is as the client sent it.
+    pub fn find(&self, method: &str, path: &str) -> Result<WildcardMatch, WildcardMiss> {
+        let (found, folded_prefix) = self
+            .literal_match(method, path)
+            .ok_or(WildcardMiss::NoRoute)?;
+        // Backends serve HEAD with their handler for GET.
+        let routes = self.routes(if method == "HEAD" { "GET" } else { method });
+        for folded in fold_path(path)? {
+            let Some(routes) = routes else { break };
+            let prefixes = prefix_ends(&folded, self.max_depth).into_iter();
+            let winner = prefixes
+                .filter_map(|end| routes.folded_prefixes.at(&folded[..end]).ok())
+                .next();
+            let is_another = winner.is_some_and(|it| Some(it.value.as_str()) != folded_prefix);
+            if is_another || routes.folded_exact.at(&folded).is_ok() {
+                return Err(WildcardMiss::NoRoute);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The longest prefix that the path has as it is spelt, and that prefix folded. The catch-all has none.
+    fn literal_match(&self, method: &str, path: &str) -> Option<(WildcardMatch, Option<&str>)> {
+        let with_prefix = |end: usize| {
+            let prefix = decode(&path[..end])?;
+            // An encoded slash separates nothing.
+            if prefix.matches('/').count() != path[..end].matches('/').count() {
+                return None;
+            }
+            let found = self.routes(method)?.prefixes.at(&prefix).ok()?;
+            let params = found
+                .params
+                .iter()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let (index, folded) = found.value;
+            let (params, rest) = (params.collect(), path[end..].to_owned());
+            Some((
+                WildcardMatch {
+                    index: *index,
+                    params,
+                    rest,
+                },
+                Some(folded.as_str()),
+            ))
+        };
+        let found = prefix_ends(path, self.max_depth)
+            .into_iter()
+            .find_map(with_prefix);
+        found.or_else(|| {
+            let index = self
+                .catch_all
+                .filter(|_| !matches!(method, "CONNECT" | "TRACE"))?;
+            let (params, rest) = (Vec::new(), path.strip_prefix('/')?.to_owned());
+            Some((
+                WildcardMatch {
+                    index,
+                    params,
+                    rest,
+                },
+                None,
+            ))
+        })
+    }
+}
+
+/// The positions behind the first slashes of a path, the last one first.
+fn prefix_ends(path: &str, max_depth: usize) -> Vec<usize> {
+    let mut ends: Vec<_> = path
+        .match_indices('/')
+        .take(max_depth)
+        .map(|it| it.0 + 1)
+        .collect();
+    ends.reverse();
+    ends
+}
+
+/// A route in the spelling of [`fold_path`].
+fn fold_route(route: &str) -> String {
+    let segments = route.split('/').map(|segment| {
+        if segment.contains('{') {
+            segment.to_lowercase()
+        } else {
+            fold_segment(&fully_decoded(segment))
+        }
+    });
+    joined(segments)
+}
+
+/// A path as loose backends read it: with encoded slashes as separators, and as parts of their segment. Both end in a slash.
+fn fold_path(path: &str) -> Result<Vec<String>, WildcardMiss> {
+    let decoded = fully_decoded(path);
+    let segments = || decoded.split(['/', '\\']);
+    if segments().any(|it| matches!(without_parameters(it).trim(), "." | "..")) {
+        return Err(WildcardMiss::DotSegment);
+    }
+    let mut readings = vec![joined(segments().map(fold_segment))];
+    if segments().count() != path.split('/').count() {
+        let whole = path
+            .split('/')
+            .map(|it| fold_segment(&fully_decoded(it)).replace('/', "_"));
+        readings.push(joined(whole));
+    }
+    Ok(readings)
+}
+
+fn joined(segments: impl Iterator<Item = String>) -> String {
+    let filled = segments.filter(|it| !it.is_empty());
+    filled.fold("/".to_owned(), |path, segment| path + &segment + "/")
+}
+
+fn fully_decoded(text: &str) -> Cow<'_, str> {
+    let mut text = Cow::Borrowed(text);
+    for _ in 0..MAX_DECODINGS {
+        match percent_decode_str(&text).decode_utf8_lossy() {
+            Cow::Owned(decoded) => text = Cow::Owned(decoded),
+            Cow::Borrowed(_) => break,
+        }
+    }
+    text
+}
+
+/// Servlet containers cut a segment at `;`, and C code at NUL.
+fn without_parameters(segment: &str) -> &str {
+    segment.split([';', '\0']).next().unwrap_or_default()
+}
+
+/// Windows also drops dots and blanks at the end of a name.
+fn fold_segment(segment: &str) -> String {
+    let name = without_parameters(segment).trim_start();
+    let name = name.trim_end_matches(|c: char| c == '.' || c.is_whitespace());
+    if name.is_ascii() {
+        name.to_ascii_lowercase()
+    } else {
+        name.to_uppercase().to_lowercase()
+    }
+}

@@ -1,0 +1,103 @@
+//! `krakend-node/failover`: the options for ejecting failing hosts, checking their health, and retrying on another one.
+//!
+//! The service's options hold for every backend, and a backend's own replace them one by one. `engine/failover` acts on them.
+
+use std::time::Duration;
+
+use http::uri::PathAndQuery;
+use serde_json::{Map, Value};
+
+use super::{Notes, Options};
+use crate::config::{Backend, ServiceConfig};
+
+pub const NAMESPACE: &str = "krakend-node/failover";
+
+const MAX_RETRIES: u64 = 10;
+const MAX_FAILURES: u64 = 1_000_000;
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug)]
+pub struct FailoverOptions {
+    /// Failures in a row that eject a host; 0 for never.
+    pub max_failures: u64,
+    /// Of a host's first ejection.
+    pub ejection_time: Duration,
+    pub retries: usize,
+    pub retry_budget_percent: u64,
+    /// For an attempt that a retry may follow.
+    pub attempt_timeout: Option<Duration>,
+    pub failure_statuses: Vec<u16>,
+    /// `None` for no active checks.
+    pub health_path: Option<String>,
+    pub health_interval: Duration,
+    pub health_timeout: Duration,
+}
+
+pub fn check(options: &Value, notes: &mut Notes) {
+    if !options.is_object() {
+        notes.error("", "the options must be an object; {} takes the defaults");
+        return;
+    }
+    FailoverOptions::read(options, notes);
+}
+
+impl FailoverOptions {
+    /// `None` if neither level asks for failover.
+    pub fn of(service: &ServiceConfig, backend: &Backend) -> Option<Self> {
+        let levels = [service.extra.get(NAMESPACE), backend.extra.get(NAMESPACE)];
+        let mut levels = levels
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_object)
+            .peekable();
+        levels.peek()?;
+        let merged: Map<_, _> = levels.flat_map(Clone::clone).collect();
+        Some(Self::read(&merged.into(), &mut Notes::default()))
+    }
+
+    fn read(options: &Value, notes: &mut Notes) -> Self {
+        let mut options = Options::new(options, notes);
+        let statuses = options.read_strictly(
+            "failure_statuses",
+            "an array of statuses from 400 to 599",
+            |value| {
+                let status = |it: &Value| {
+                    u16::try_from(it.as_u64()?)
+                        .ok()
+                        .filter(|it| (400..600).contains(it))
+                };
+                value.as_array()?.iter().map(status).collect()
+            },
+        );
+        let health_path = options.read_strictly(
+            "health_path",
+            r#"a path such as "/health", or "" for no checks"#,
+            |value| {
+                let is_path = |it: &str| it.starts_with('/') && PathAndQuery::try_from(it).is_ok();
+                value.as_str().filter(|it| it.is_empty() || is_path(it))
+            },
+        );
+        let interval = options
+            .duration("health_interval")
+            .unwrap_or(Duration::from_secs(5));
+        let read = Self {
+            max_failures: options.count("max_failures", MAX_FAILURES).unwrap_or(3),
+            ejection_time: options
+                .duration("ejection_time")
+                .unwrap_or(Duration::from_secs(10)),
+            retries: options.count("retries", MAX_RETRIES).unwrap_or(2) as usize,
+            retry_budget_percent: options
+                .count("retry_budget_percent", 100 * MAX_RETRIES)
+                .unwrap_or(20),
+            attempt_timeout: options.duration("attempt_timeout"),
+            failure_statuses: statuses.unwrap_or_else(|| vec![502, 503, 504]),
+            health_path: health_path.filter(|it| !it.is_empty()).map(str::to_owned),
+            health_interval: interval.max(MIN_CHECK_INTERVAL),
+            health_timeout: options
+                .duration("health_timeout")
+                .unwrap_or(Duration::from_secs(2)),
+        };
+        options.end();
+        read
+    }
+}

@@ -1,0 +1,168 @@
+//! `modifier/response-headers`: deletes, replaces, adds and renames the headers of every response, in this order.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::Response;
+use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
+use serde_json::Value;
+
+use super::{Notes, Options, Place};
+use crate::engine::{Body, NextResponder, Responder, Visit};
+
+pub const NAMESPACE: &str = "modifier/response-headers";
+
+/// Changing one of these would break the connection, or make the body unreadable.
+const FRAMING: [HeaderName; 5] = [
+    header::CONNECTION,
+    header::CONTENT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+];
+
+type HeaderValues = Vec<(HeaderName, Vec<HeaderValue>)>;
+
+#[derive(Default)]
+struct HeaderChanges {
+    delete: Vec<HeaderName>,
+    replace: HeaderValues,
+    add: HeaderValues,
+    rename: Vec<(HeaderName, HeaderName)>,
+}
+
+struct ResponseHeaders {
+    changes: HeaderChanges,
+    next: NextResponder,
+}
+
+pub fn check(options: &Value, notes: &mut Notes) {
+    HeaderChanges::read(options, notes);
+}
+
+pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
+    let mut notes = Notes::default();
+    let changes = HeaderChanges::read(options, &mut notes);
+    notes.refused()?;
+    Ok(Arc::new(ResponseHeaders { changes, next }))
+}
+
+impl HeaderChanges {
+    fn read(written: &Value, notes: &mut Notes) -> Self {
+        let mut options = Options::new(written, notes);
+        let mut changes = Self::default();
+        for text in options.texts("delete") {
+            changes
+                .delete
+                .extend(read_name(&mut options, "delete", &text));
+        }
+        for (old, new) in options.renames("rename") {
+            let [old, new] = [old, new].map(|it| read_name(&mut options, "rename", &it));
+            changes.rename.extend(old.zip(new));
+        }
+        changes.replace = read_values(&mut options, "replace", &written["replace"]);
+        changes.add = read_values(&mut options, "add", &written["add"]);
+        options.end();
+        changes
+    }
+
+    fn apply(&self, headers: &mut HeaderMap) {
+        for name in self
+            .delete
+            .iter()
+            .chain(self.replace.iter().map(|it| &it.0))
+        {
+            headers.remove(name);
+        }
+        for (name, values) in self.replace.iter().chain(&self.add) {
+            for value in values {
+                headers.append(name, value.clone());
+            }
+        }
+        for (old, new) in &self.rename {
+            if let Entry::Occupied(entry) = headers.entry(old) {
+                let values: Vec<_> = entry.iter().cloned().collect();
+                entry.remove();
+                headers.remove(new);
+                for value in values {
+                    headers.append(new, value);
+                }
+            }
+        }
+    }
+}
+
+fn read_name(options: &mut Options<'_>, key: &str, text: &str) -> Option<HeaderName> {
+    let problem = match HeaderName::from_bytes(text.trim().as_bytes()) {
+        Ok(name) if !FRAMING.contains(&name) => return Some(name),
+        Ok(_) => "describes how a response is transferred, and cannot be changed",
+        Err(_) => "is not a valid header name",
+    };
+    options.error(key, format!("{text:?} {problem}"));
+    None
+}
+
+/// An object of names with a list of values each. A single string counts as a list of one.
+fn read_values(options: &mut Options<'_>, key: &'static str, written: &Value) -> HeaderValues {
+    options.leave(key);
+    if !written.is_object() && !written.is_null() {
+        options.error(
+            key,
+            format!(r#"{key:?} must be an object such as {{"X-Name": ["value"]}}"#),
+        );
+    }
+    let mut headers = Vec::new();
+    for (name, listed) in written.as_object().into_iter().flatten() {
+        if name.starts_with(['@', '$', '_', '#']) {
+            continue;
+        }
+        let items = listed
+            .as_array()
+            .map_or(std::slice::from_ref(listed), Vec::as_slice);
+        let values = items
+            .iter()
+            .map(|it| HeaderValue::from_bytes(it.as_str()?.as_bytes()).ok());
+        match values.collect() {
+            Some(values) => headers.extend(read_name(options, key, name).map(|it| (it, values))),
+            None => options.error(
+                key,
+                format!("the values of {name:?} must be strings without line breaks"),
+            ),
+        }
+    }
+    headers
+}
+
+impl Responder for ResponseHeaders {
+    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+        let changed = self.next.respond(visit).map(|mut response| {
+            self.changes.apply(response.headers_mut());
+            response
+        });
+        changed.boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_change_that_would_break_a_response_is_an_error() {
+        for options in [
+            json!({"delete": ["content-length"]}),
+            json!({"rename": {"X-A": "Transfer-Encoding"}}),
+            json!({"add": {"X-A": ["a\r\nX-B: b"]}}),
+            json!({"add": {"X A": ["a"]}}),
+            json!({"replace": {"X-A": [1]}}),
+            json!({"replace": ["X-A"]}),
+        ] {
+            let mut notes = Notes::default();
+            check(&options, &mut notes);
+            assert!(notes.refused().is_err(), "{options}");
+        }
+    }
+}

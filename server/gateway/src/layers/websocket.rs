@@ -1,0 +1,85 @@
+//! `websocket`: the options of an endpoint that relays WebSockets. `engine/websocket` acts on them.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::{Notes, Options};
+use crate::config::Endpoint;
+
+pub const NAMESPACE: &str = "websocket";
+
+const DIRECT: &str = "enable_direct_communication";
+/// They tune the multiplexer of KrakenD Enterprise, or its buffers.
+const WITHOUT_EFFECT: [&str; 9] = [
+    "backoff_strategy",
+    "connect_event",
+    "disable_otel_metrics",
+    "disconnect_event",
+    "max_retries",
+    "message_buffer_size",
+    "read_buffer_size",
+    "return_error_details",
+    "write_buffer_size",
+];
+
+/// The defaults are those of KrakenD Enterprise.
+#[derive(Clone, Debug)]
+pub struct WebSocketOptions {
+    /// In addition to the endpoint's.
+    pub input_headers: Vec<String>,
+    /// Empty for all that the client offers.
+    pub subprotocols: Vec<String>,
+    /// Of a client's message.
+    pub max_message_bytes: u64,
+    pub ping_period: Duration,
+    /// For how long the client may send nothing, not even a pong.
+    pub client_timeout: Duration,
+    /// The same for the backend.
+    pub backend_timeout: Duration,
+    pub write_timeout: Duration,
+}
+
+pub fn check(options: &Value, notes: &mut Notes) {
+    if options[DIRECT] != true {
+        let message = format!(
+            "the embedded gateway does not multiplex WebSockets; set {DIRECT:?}: true for one backend connection for each client, or run this fleet on KrakenD Enterprise"
+        );
+        return notes.lacks("", message);
+    }
+    WebSocketOptions::read(options, notes);
+}
+
+impl WebSocketOptions {
+    /// `None` unless the endpoint relays WebSockets.
+    pub fn of(endpoint: &Endpoint) -> Option<Self> {
+        let options = endpoint
+            .extra
+            .get(NAMESPACE)
+            .filter(|it| it[DIRECT] == true)?;
+        Some(Self::read(options, &mut Notes::default()))
+    }
+
+    fn read(options: &Value, notes: &mut Notes) -> Self {
+        let mut options = Options::new(options, notes);
+        options.leave(DIRECT);
+        WITHOUT_EFFECT.iter().for_each(|it| options.leave(it));
+        let seconds = Duration::from_secs;
+        let client_timeout = options.duration("pong_wait").unwrap_or(seconds(60));
+        let backend_timeout = options.duration("timeout").unwrap_or(seconds(300));
+        let ping_period = options.duration("ping_period").unwrap_or(seconds(54));
+        let max_message_bytes = options.count("max_message_size", u64::from(u32::MAX));
+        let read = Self {
+            input_headers: options.texts("input_headers"),
+            subprotocols: options.texts("subprotocols"),
+            max_message_bytes: max_message_bytes.filter(|it| *it > 0).unwrap_or(512),
+            // A healthy peer must get its ping in time to respond.
+            ping_period: ping_period.min(client_timeout.min(backend_timeout) * 9 / 10),
+            client_timeout,
+            backend_timeout,
+            write_timeout: options.duration("write_wait").unwrap_or(seconds(10)),
+        };
+        options.end();
+        read
+    }
+}

@@ -1,0 +1,68 @@
+//! The PROXY protocol, versions 1 and 2, by which a TCP load balancer names its client.
+
+use std::io;
+use std::net::{AddrParseError, IpAddr, SocketAddr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use proxy_header::{Error, ParseConfig, ProxyHeader};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+
+/// A balancer sends its header at once.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const PEEK_BYTES: usize = 512;
+
+/// An address or a network of load balancers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrustedNetwork(IpNet);
+
+impl FromStr for TrustedNetwork {
+    type Err = AddrParseError;
+
+    fn from_str(text: &str) -> Result<Self, AddrParseError> {
+        let text = text.trim();
+        let network = text
+            .parse()
+            .or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        network.map(Self)
+    }
+}
+
+impl TrustedNetwork {
+    pub(super) fn contains(&self, peer: SocketAddr) -> bool {
+        self.0.contains(&peer.ip().to_canonical())
+    }
+}
+
+/// Reads the header and no byte more, and returns the client's address. That is `peer` for the balancer's own connections.
+/// `None` if the connection begins with something else, which is then left unread.
+pub(super) async fn read_client_address(
+    stream: &mut TcpStream,
+    peer: SocketAddr,
+) -> io::Result<Option<SocketAddr>> {
+    let reading = async {
+        let (mut header, mut peeked) = (Vec::new(), vec![0; PEEK_BYTES]);
+        loop {
+            let (consumed, length) = (header.len(), stream.peek(&mut peeked).await?);
+            header.extend_from_slice(&peeked[..length]);
+            let (end, client) = match ProxyHeader::parse(&header, ParseConfig::default()) {
+                Ok((parsed, end)) => (
+                    end,
+                    Some(parsed.proxied_address().map_or(peer, |it| it.source)),
+                ),
+                Err(Error::BufferTooShort) if length > 0 => (header.len(), None),
+                Err(_) if consumed == 0 && length > 0 => return Ok(None),
+                Err(error) => return Err(io::Error::other(error)),
+            };
+            stream
+                .read_exact(&mut peeked[..end.saturating_sub(consumed)])
+                .await?;
+            if client.is_some() {
+                return Ok(client);
+            }
+        }
+    };
+    tokio::time::timeout(HEADER_TIMEOUT, reading).await?
+}

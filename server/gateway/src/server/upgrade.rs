@@ -1,0 +1,41 @@
+//! Hands a client's connection over to another protocol, after a response with status 101.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::BytesMut;
+use futures::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::sync::CancellationToken;
+
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
+
+pub type UpgradedStream = Box<dyn Duplex>;
+
+/// A connection that speaks HTTP no more.
+pub struct Upgraded {
+    pub stream: UpgradedStream,
+    /// The bytes that came behind the HTTP head.
+    pub buffer: BytesMut,
+}
+
+/// Serves the connection. The token is cancelled when it must be closed.
+pub(super) type UpgradeTask =
+    Box<dyn FnOnce(Upgraded, CancellationToken) -> BoxFuture<'static, ()> + Send>;
+
+/// An extension of a 101 response. Extensions must be `Clone`, so clones share the one task.
+#[derive(Clone)]
+pub struct OnUpgrade(Arc<Mutex<Option<UpgradeTask>>>);
+
+impl OnUpgrade {
+    pub fn new(
+        task: impl FnOnce(Upgraded, CancellationToken) -> BoxFuture<'static, ()> + Send + 'static,
+    ) -> Self {
+        Self(Arc::new(Mutex::new(Some(Box::new(task)))))
+    }
+
+    pub(super) fn into_task(self) -> Option<UpgradeTask> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}

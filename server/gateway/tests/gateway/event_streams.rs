@@ -1,0 +1,60 @@
+//! Server-sent events through a new version and a shutdown.
+
+use std::sync::Arc;
+
+use http_body_util::{BodyExt as _, Empty};
+use hyper::Request;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use krakend_gateway::ConnectionLimits;
+use serde_json::json;
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::Notify;
+
+use crate::raw::{self, PATIENCE, read_head};
+use crate::support::Gateway;
+
+#[tokio::test]
+async fn an_open_stream_is_counted_outlives_its_version_and_ends_properly_at_shutdown() {
+    for is_http2 in [false, true] {
+        let next_event = Arc::new(Notify::new());
+        let trigger = next_event.clone();
+        let backend = raw::backend(move |mut stream| {
+            let next_event = next_event.clone();
+            async move {
+                read_head(&mut stream).await;
+                stream
+                    .write_all(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n")
+                    .await
+                    .unwrap();
+                loop {
+                    next_event.notified().await;
+                    stream.write_all(b"data: 1\n\n").await.unwrap();
+                }
+            }
+        });
+        let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
+        let gateway = Gateway::with_limits(
+            ConnectionLimits::DEFAULT,
+            &json!({"use_h2c": true}),
+            backend.await,
+            endpoint,
+        );
+        let client = Client::builder(TokioExecutor::new())
+            .http2_only(is_http2)
+            .build_http();
+        let request = Request::get(gateway.url("/a")).body(Empty::<bytes::Bytes>::new());
+        let mut body = client.request(request.unwrap()).await.unwrap().into_body();
+        assert_eq!(gateway.statistics.snapshot().endpoints[0].status[&200], 1);
+
+        gateway.apply_document(r#"{"version": 3, "endpoints": []}"#);
+        trigger.notify_one();
+        assert_eq!(
+            body.frame().await.unwrap().unwrap().into_data().unwrap(),
+            "data: 1\n\n"
+        );
+
+        let (drained, rest) = tokio::join!(gateway.server.shutdown(PATIENCE), body.collect());
+        assert!(drained.unfinished == 0 && rest.is_ok(), "{rest:?}");
+    }
+}

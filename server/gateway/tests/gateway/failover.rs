@@ -1,0 +1,171 @@
+//! `krakend-node/failover`: ejected hosts, health checks and retries.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use hyper::Request;
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpSocket;
+
+use crate::raw::{self, read_head};
+use crate::support::{Backend, Gateway, client, eventually, send_body};
+
+/// GET and POST `/a`, and the no-op GET `/raw`, all to `/user`.
+fn document(hosts: &[SocketAddr], options: &Value) -> String {
+    let hosts: Vec<_> = hosts.iter().map(|it| format!("http://{it}")).collect();
+    let backend = json!([{"url_pattern": "/user"}]);
+    let endpoints = json!([
+        {"endpoint": "/a", "backend": backend},
+        {"endpoint": "/a", "method": "POST", "backend": backend},
+        {"endpoint": "/raw", "output_encoding": "no-op", "backend": backend},
+    ]);
+    json!({"version": 3, "timeout": "60s", "host": hosts, "extra_config": {"krakend-node/failover": options}, "endpoints": endpoints}).to_string()
+}
+
+fn start(hosts: &[SocketAddr], options: &Value) -> Gateway {
+    let gateway = Gateway::unconfigured();
+    gateway.apply_document(&document(hosts, options));
+    gateway
+}
+
+/// A port that refuses connections for as long as its socket lives.
+fn closed_port() -> (TcpSocket, SocketAddr) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
+}
+
+/// A host that writes this to each request and closes. Returns its address, and the number of its requests.
+async fn scripted_host(response: String) -> (SocketAddr, Arc<AtomicUsize>) {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = requests.clone();
+    let address = raw::backend(move |mut stream| {
+        let (counter, response) = (counter.clone(), response.clone());
+        async move {
+            read_head(&mut stream).await;
+            counter.fetch_add(1, Ordering::Relaxed);
+            let _ = stream.write_all(response.as_bytes()).await;
+        }
+    });
+    (address.await, requests)
+}
+
+async fn post(gateway: &Gateway, body: &'static str) -> u16 {
+    send_body(&client(), Request::post(gateway.url("/a")), body)
+        .await
+        .status
+}
+
+fn ejected(gateway: &Gateway) -> Vec<String> {
+    let hosts = gateway.engine.ejected_hosts().into_iter();
+    hosts.map(|it| it.host).collect()
+}
+
+#[tokio::test]
+async fn no_get_fails_while_one_of_three_hosts_is_dead_in_any_way() {
+    let (first, second) = (Backend::start().await, Backend::start().await);
+    let (_socket, refusing) = closed_port();
+    let unavailable = "HTTP/1.1 503 -\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    let cut_short = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{";
+    for (dead, path) in [
+        (refusing, "/a"),
+        (scripted_host(String::new()).await.0, "/raw"),
+        (scripted_host(unavailable.into()).await.0, "/raw"),
+        (scripted_host(cut_short.into()).await.0, "/a"),
+    ] {
+        let (hosts, options) = (
+            [first.address, dead, second.address],
+            json!({"ejection_time": "1h"}),
+        );
+        let gateway = start(&hosts, &options);
+        for _ in 0..5 {
+            let responses = futures::future::join_all((0..24).map(|_| gateway.get(path))).await;
+            assert!(responses.iter().all(|it| it.status == 200), "{responses:?}");
+        }
+        gateway.apply_document(&document(&hosts, &options));
+        assert_eq!(
+            ejected(&gateway),
+            [format!("http://{dead}")],
+            "also after a new version"
+        );
+    }
+    assert!(first.asked().abs_diff(second.asked()) < first.asked() / 4);
+}
+
+#[tokio::test]
+async fn a_post_goes_to_another_host_only_if_nothing_of_it_was_sent() {
+    let (good, (_socket, refusing)) = (Backend::start().await, closed_port());
+    assert_eq!(
+        post(&start(&[refusing, good.address], &json!({})), "order").await,
+        200
+    );
+    assert_eq!(good.last().body, "order");
+    let redirect =
+        format!("HTTP/1.1 303 -\r\nLocation: http://{refusing}/\r\nContent-Length: 0\r\n\r\n");
+    for response in [String::new(), "HTTP/1.1 503 -\r\n\r\n".into(), redirect] {
+        let (failing, _) = scripted_host(response).await;
+        assert_eq!(
+            post(&start(&[failing, good.address], &json!({})), "").await,
+            500
+        );
+        assert_eq!(good.asked(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_every_host_fails_ejects_none_and_its_retries_stay_within_the_budget() {
+    let mut hosts = Vec::new();
+    for _ in 0..3 {
+        hosts.push(scripted_host("HTTP/1.1 503 -\r\n\r\n".into()).await);
+    }
+    let gateway = start(&hosts.iter().map(|it| it.0).collect::<Vec<_>>(), &json!({}));
+    for number in 0..100 {
+        assert_eq!(gateway.get("/raw").await.status, 503);
+        assert!(number > 4 || ejected(&gateway).is_empty());
+    }
+    let requests: usize = hosts.iter().map(|it| it.1.load(Ordering::Relaxed)).sum();
+    assert_eq!(requests, 100 + 10 + 20);
+    assert!(ejected(&gateway).len() <= 1);
+}
+
+#[tokio::test]
+async fn a_host_that_hangs_is_given_up_after_the_attempt_timeout() {
+    let good = Backend::start().await;
+    let hanging = raw::backend(|stream| async move {
+        let _open = stream;
+        std::future::pending::<()>().await;
+    });
+    let hanging = hanging.await;
+    let gateway = start(
+        &[hanging, good.address],
+        &json!({"attempt_timeout": "50ms", "max_failures": 1}),
+    );
+    assert_eq!(gateway.get("/a").await.status, 200);
+    assert_eq!(ejected(&gateway), [format!("http://{hanging}")]);
+}
+
+#[tokio::test]
+async fn health_checks_eject_a_host_without_any_request_and_bring_it_back() {
+    let (sick, good) = (Backend::start().await, Backend::start().await);
+    sick.says("/health", 500, "text/plain", "");
+    let gateway = start(
+        &[sick.address, good.address],
+        &json!({"health_path": "/health", "health_interval": "100ms", "health_timeout": "60s"}),
+    );
+    eventually("an ejection", || !ejected(&gateway).is_empty()).await;
+    for _ in 0..4 {
+        assert_eq!(post(&gateway, "").await, 200);
+    }
+    assert!(
+        sick.seen
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|it| it.uri == "/health")
+    );
+    sick.says("/health", 204, "text/plain", "");
+    eventually("a recovery", || ejected(&gateway).is_empty()).await;
+}

@@ -1,0 +1,67 @@
+//! The backend hosts that nodes have ejected, for the API, alarms and metrics.
+
+use std::collections::BTreeMap;
+
+use krakend_api as api;
+use krakend_domain::{ClusterState, EjectedHost, FleetName, NodeRecord, plural};
+
+use crate::clock::rfc3339;
+
+/// An alarm names at most this many hosts.
+const MAX_NAMED: usize = 3;
+
+/// The ejections of one fleet's nodes, by host.
+pub type FleetEjections<'s> = BTreeMap<&'s str, Vec<&'s EjectedHost>>;
+
+pub fn of_node(state: &ClusterState, node: &NodeRecord) -> Vec<api::EjectedHost> {
+    let hosts = state.ejected_hosts(node).iter().map(|it| api::EjectedHost {
+        host: it.host.clone(),
+        reason: it.reason.clone(),
+        since: rfc3339(it.since_ms),
+    });
+    hosts.collect()
+}
+
+pub fn by_fleet(state: &ClusterState) -> BTreeMap<&FleetName, FleetEjections<'_>> {
+    let mut fleets = BTreeMap::<_, FleetEjections<'_>>::new();
+    for node in state.nodes() {
+        for ejected in state.ejected_hosts(node) {
+            let hosts = fleets.entry(&node.fleet).or_default();
+            hosts.entry(&ejected.host).or_default().push(ejected);
+        }
+    }
+    fleets
+}
+
+/// One for each fleet.
+pub fn alarms(state: &ClusterState) -> Vec<api::Alarm> {
+    let alarms = by_fleet(state).into_iter().filter_map(|(fleet, hosts)| {
+        let since_ms = hosts.values().flatten().map(|it| it.since_ms).min()?;
+        let named = hosts
+            .iter()
+            .take(MAX_NAMED)
+            .filter_map(|(host, ejections)| {
+                Some(format!(
+                    "{host} on {} ({})",
+                    plural(ejections.len(), "node"),
+                    ejections.first()?.reason
+                ))
+            });
+        let named = named.collect::<Vec<_>>().join(", ");
+        let more = if hosts.len() > MAX_NAMED {
+            ", and others"
+        } else {
+            ""
+        };
+        Some(api::Alarm {
+            kind: "backend-host-ejected".into(),
+            message: format!(
+                "fleet {fleet} has ejected {}: {named}{more}",
+                plural(hosts.len(), "backend host")
+            ),
+            since: rfc3339(since_ms),
+            fleet: Some(fleet.to_string()),
+        })
+    });
+    alarms.collect()
+}
