@@ -8,7 +8,7 @@ use krakend_domain::{EndpointPattern, Expectation};
 use serde_json::Value;
 
 use super::impact::{NormalizedDocument, backends};
-use super::routes::{EndpointKey, Predecessor, predecessors, successors};
+use super::routes::{EndpointKey, Predecessor, predecessors, renamed, successors};
 use super::values::equal;
 
 /// A namespace, the finding when it begins to reject requests, and the one when it stops.
@@ -85,7 +85,7 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
             Predecessor::Shadowed(wider) => {
                 let changes = changes(wider).into_iter();
                 let changes = changes.map(|(kind, what)| (kind, format!("{what} for {}", key.0)));
-                add_all(wider, changes.collect());
+                add_all(renamed(&predecessors, wider), changes.collect());
             }
         }
     }

@@ -9,7 +9,7 @@ use krakend_domain::{Change, EndpointImpact, Impact};
 use krakend_gateway::{NO_ROUTE, as_krakend_reads};
 use serde_json::{Map, Value};
 
-use super::routes::{Predecessor, predecessors, successors};
+use super::routes::{Predecessor, predecessors, renamed, successors};
 use super::values::equal;
 
 /// Keys that change no response.
@@ -113,18 +113,23 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
         let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NOTHING));
         impacts.insert(key.clone(), between(before, after));
     }
-    for (key, predecessor) in predecessors(&old.endpoints, &new.endpoints) {
-        let (Predecessor::Renamed(former) | Predecessor::Shadowed(former)) = predecessor;
-        let change = between(&old.endpoints[former], &new.endpoints[key]);
-        if matches!(predecessor, Predecessor::Renamed(_)) {
+    let predecessors = predecessors(&old.endpoints, &new.endpoints);
+    for (&key, predecessor) in &predecessors {
+        if let Predecessor::Renamed(former) = *predecessor {
             let alias = EndpointImpact {
                 also_counts_for: Some(key.0.clone()),
                 ..EndpointImpact::default()
             };
+            let change = between(&old.endpoints[former], &new.endpoints[key]);
             impacts.extend([(key.clone(), change), (former.clone(), alias)]);
-        } else {
-            impacts.entry(key.clone()).or_default().also_counts_for = Some(former.0.clone());
-            let wider = impacts.entry(former.clone()).or_default();
+        }
+    }
+    for (&key, predecessor) in &predecessors {
+        if let Predecessor::Shadowed(former) = *predecessor {
+            let change = between(&old.endpoints[former], &new.endpoints[key]);
+            let wider = renamed(&predecessors, former);
+            impacts.entry(key.clone()).or_default().also_counts_for = Some(wider.0.clone());
+            let wider = impacts.entry(wider.clone()).or_default();
             wider.is_changed = true;
             wider.is_shadowed = true;
             wider.access_changed |= change.access_changed;
@@ -135,7 +140,8 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
         let change = between(&old.endpoints[removed], &new.endpoints[key]);
         let of_removed = impacts.entry(removed.clone()).or_default();
         of_removed.also_counts_for = Some(key.0.clone());
-        of_removed.is_replaced = !old.endpoints.contains_key(key);
+        of_removed.is_replaced = !old.endpoints.contains_key(key)
+            && !matches!(predecessors.get(key), Some(Predecessor::Renamed(_)));
         let wider = impacts.entry(key.clone()).or_default();
         (wider.is_changed, wider.is_shadowed, wider.is_added) = (true, true, false);
         wider.access_changed |= change.access_changed;
@@ -288,6 +294,11 @@ mod tests {
                 json!([old["endpoints"][0], {"endpoint": "/a/me"}]),
                 "/a/me",
                 "/a/{id}",
+            ),
+            (
+                json!([{"endpoint": "/a/{x}"}, {"endpoint": "/a/me"}]),
+                "/a/me",
+                "/a/{x}",
             ),
         ] {
             let mut new = document();

@@ -46,6 +46,17 @@ pub(super) fn predecessors<'k>(
     added.filter_map(predecessor).collect()
 }
 
+/// The key that an old endpoint has in the new version, if only the names of its parameters differ.
+pub(super) fn renamed<'k>(
+    predecessors: &BTreeMap<&'k EndpointKey, Predecessor<'k>>,
+    former: &'k EndpointKey,
+) -> &'k EndpointKey {
+    let found = predecessors
+        .iter()
+        .find(|it| *it.1 == Predecessor::Renamed(former));
+    found.map_or(former, |it| it.0)
+}
+
 /// The wider route that gets the requests of each removed endpoint, as `/users/{id}` does those of `/users/export`.
 pub(super) fn successors<'k>(
     old: &'k BTreeMap<EndpointKey, Value>,

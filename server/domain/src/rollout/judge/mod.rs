@@ -14,6 +14,7 @@ mod processes;
 mod significance;
 mod statuses;
 mod target;
+mod volume;
 
 use super::evidence::{Interval, NodeObservation};
 use super::{Change, FindingKind, History, Impact, JudgeOptions, Reason, Rollout, Subject};
@@ -39,7 +40,7 @@ pub enum Verdict {
     Fine,
     /// Not judged, for lack of requests or of a baseline.
     Quiet,
-    /// The window must go on: a difference may be chance, or no sample counts for latency yet.
+    /// The window must go on: a difference may be chance, responses are missing, or no sample counts for latency yet.
     Undecided,
     /// Counts at once.
     Worse(Reason),
@@ -77,6 +78,8 @@ struct Findings {
     context: Context,
     /// Whether either baseline has requests for any endpoint.
     has_baseline: bool,
+    /// Whether a changed endpoint may hang.
+    lacks_responses: bool,
     confirmed: Option<Reason>,
     suspected: Option<Reason>,
     notes: Vec<Note>,
@@ -127,10 +130,11 @@ impl Case<'_> {
 pub(super) fn judge(case: &Case<'_>) -> Judgement {
     let endpoints = Target::endpoints(case);
     let totals = Statistics::collect(case, Kind::Total).pop_first();
-    let [new, old, past] = totals.unwrap_or_default().1.figures();
+    let totals = totals.unwrap_or_default().1;
+    let [new, old, past] = totals.figures();
     let min_requests = case.options.settings.min_requests();
     let has_baseline = old.requests + past.requests >= MIN_BASELINE.min(min_requests);
-    let findings = find(case, &endpoints, has_baseline);
+    let findings = find(case, &endpoints, &totals, has_baseline);
     let judged: u64 = endpoints
         .iter()
         .map(|it| it.statistics.new_requests())
@@ -164,7 +168,12 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
     judgement
 }
 
-fn find(case: &Case<'_>, endpoints: &[Target<'_>], has_baseline: bool) -> Findings {
+fn find(
+    case: &Case<'_>,
+    endpoints: &[Target<'_>],
+    totals: &Statistics<'_>,
+    has_baseline: bool,
+) -> Findings {
     let is_tested = |it: &&Target<'_>| it.impact.is_changed && it.statistics.new_requests() > 0;
     let mut findings = Findings {
         context: Context {
@@ -173,6 +182,7 @@ fn find(case: &Case<'_>, endpoints: &[Target<'_>], has_baseline: bool) -> Findin
             tests: endpoints.iter().filter(is_tested).count(),
         },
         has_baseline,
+        lacks_responses: endpoints.iter().any(|it| volume::is_starved(it, totals)),
         confirmed: None,
         suspected: None,
         notes: Vec::new(),
@@ -190,7 +200,7 @@ fn find(case: &Case<'_>, endpoints: &[Target<'_>], has_baseline: bool) -> Findin
     statuses::rejections_gone(case, endpoints, &mut findings);
     // The two engines use memory, and count their backends' errors, each in its own way.
     let is_same_engine = !matches!(case.rollout.change, Change::Gateway(_));
-    let backends = if is_same_engine {
+    let mut backends = if is_same_engine {
         Target::backends(case)
     } else {
         Vec::new()
@@ -199,6 +209,7 @@ fn find(case: &Case<'_>, endpoints: &[Target<'_>], has_baseline: bool) -> Findin
     let mut of_nodes = vec![processes::crashes(case)];
     if is_same_engine {
         // An endpoint with several backends responds with 200 although one of them fails.
+        backends.retain(|it| !it.is_shared || volume::has_more_failures(it, totals));
         let all = Subject::AllBackends;
         statuses::errors(case, &backends, &statuses::failed_calls, all, &mut findings);
         of_nodes.push(processes::memory(case));
@@ -213,7 +224,7 @@ fn find(case: &Case<'_>, endpoints: &[Target<'_>], has_baseline: bool) -> Findin
 fn verdict(case: &Case<'_>, endpoints: &[Target<'_>], findings: &Findings, quiet: bool) -> Verdict {
     let is_new = |found: &Reason| !case.rollout.accepted.iter().any(|it| it.is_like(found));
     let idle = processes::idle(case).filter(|_| !case.accepts(FindingKind::NoTraffic, None));
-    let is_doubtful = findings.suspected.is_some() || idle.is_some();
+    let is_doubtful = findings.suspected.is_some() || findings.lacks_responses || idle.is_some();
     let is_warm = case.intervals.iter().any(|it| !it.new.warm.is_empty());
     if let Some(reason) = &findings.confirmed {
         Verdict::Worse(reason.clone())

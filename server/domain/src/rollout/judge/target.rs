@@ -39,6 +39,8 @@ pub(super) struct Target<'a> {
     pub endpoints: Vec<(&'a str, &'a str)>,
     /// The paths, or the keys of the backends, whose requests it gets because of a declared removal.
     retired: Vec<String>,
+    /// Whether it is a backend of several endpoints.
+    pub is_shared: bool,
 }
 
 /// Reads one share from a series.
@@ -251,6 +253,7 @@ impl<'a> Target<'a> {
                 },
                 impact: impact.clone(),
                 endpoints: vec![(path, method)],
+                is_shared: false,
                 retired: (retired
                     .iter()
                     .filter(|it| it.wider == path && it.method == method))
@@ -299,6 +302,7 @@ impl<'a> Target<'a> {
                 .filter(|it| *it != backend_key(pattern));
             Self {
                 retired: retired.collect(),
+                is_shared: endpoints.iter().any(|it| *it != endpoints[0]),
                 subject: Subject::Backend(pattern.into()),
                 statistics,
                 impact,

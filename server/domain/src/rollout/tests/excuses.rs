@@ -130,3 +130,31 @@ fn a_declared_removal_excuses_its_own_share_of_a_wider_route_s_failures() {
         }
     }
 }
+
+#[test]
+fn a_shared_backend_is_not_worse_because_its_healthy_calls_have_gone() {
+    for (errors, phase) in [(25, Phase::Complete), (60, Phase::RolledBack)] {
+        let traffic = [(300, 25), (100, errors)].map(|(calls, backend_errors)| Traffic {
+            backend_calls: Some(calls),
+            backend_errors,
+            ..Traffic::good()
+        });
+        let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
+        assert_eq!(outcome(impact, JudgeOptions::default(), traffic), phase);
+    }
+}
+
+#[test]
+fn the_window_waits_for_the_timeouts_of_an_endpoint_that_hangs() {
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.impact = sharing_a_backend([CHANGED, UNCHANGED]);
+    world.run_each(180, |_, _| Traffic::good());
+    world.publish(2, How::default()).expect("published");
+    for (seconds, timeouts, phase) in [(120, 0, Phase::Verifying), (60, 200, Phase::RolledBack)] {
+        world.run(seconds, |version| match version {
+            1 => Traffic::good(),
+            _ => Traffic::of(&[("/orders", 500, timeouts), ("/users", 200, 100)]),
+        });
+        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    }
+}

@@ -8,6 +8,8 @@ use crate::{BackendSample, EndpointSample, Millis, Sample, Sketch};
 pub struct Traffic {
     pub answers: Vec<(&'static str, u16, u64, f64)>,
     pub backend: &'static str,
+    /// `None` for one for each request.
+    pub backend_calls: Option<u64>,
     pub backend_errors: u64,
     pub memory_mib: u64,
     pub restarts: u32,
@@ -26,6 +28,7 @@ impl Traffic {
         Self {
             answers: answers.iter().map(|it| (it.0, it.1, it.2, 10.0)).collect(),
             backend: "/stock",
+            backend_calls: None,
             backend_errors: 0,
             memory_mib: 60,
             restarts: 0,
@@ -51,7 +54,7 @@ impl Traffic {
             backends: vec![BackendSample {
                 host: "http://stock".into(),
                 url_pattern: self.backend.into(),
-                calls: self.answers.iter().map(|it| it.2).sum(),
+                calls: (self.backend_calls).unwrap_or(self.answers.iter().map(|it| it.2).sum()),
                 errors: self.backend_errors,
                 timeouts: 0,
                 latency: Sketch::default(),
