@@ -62,6 +62,10 @@ pub struct RenderedTemplate {
 impl TemplateRequest<'_> {
     /// `None` where the file turns out to be a plain document.
     pub async fn render(&self) -> anyhow::Result<Option<RenderedTemplate>> {
+        layout::require_own_directories(
+            self.dir,
+            &krakend_bundle::Layout::from_environment(self.main),
+        )?;
         let files = PublishedDirectory(self.dir.to_owned());
         let flexible = match layout::load(&files, self.main, self.text) {
             Err(error) if self.is_plain_after(&error) => return Ok(None),

@@ -26,6 +26,30 @@ pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<Layout>> {
     layout.with_context(|| format!("reading {}", path.display()))
 }
 
+/// Refuses a variable that leads out of an export: it is most likely left from the checkout, whose files would replace the edited ones.
+pub fn require_own_directories(dir: &Path, given: &Layout) -> anyhow::Result<()> {
+    let Some(recorded) = recorded_layout(dir)? else {
+        return Ok(());
+    };
+    for (variable, given, own) in [
+        ("FC_SETTINGS", &given.settings, recorded.settings),
+        ("FC_PARTIALS", &given.partials, recorded.partials),
+        ("FC_TEMPLATES", &given.templates, recorded.templates),
+    ] {
+        let (Some(given), Some(own)) = (given, own) else {
+            continue;
+        };
+        let path = relative_to(dir, given);
+        anyhow::ensure!(
+            path == own || !path.starts_with(".."),
+            "{} is an export with its own {own}, but {variable}={given} names a directory outside of it: unset {variable}, or delete the export's {} to use that directory",
+            dir.display(),
+            TemplateRecord::FILE
+        );
+    }
+    Ok(())
+}
+
 /// Loads the template whose main file `main` holds `text`.
 pub fn load(files: &PublishedDirectory, main: &str, text: &str) -> Result<Flexible, FlexibleError> {
     let dir = files.0.as_path();
@@ -139,6 +163,27 @@ mod tests {
             ("missing/settings".to_owned(), "missing/settings"),
         ] {
             assert_eq!(relative_to(&dir, &given), expected, "{given}");
+        }
+    }
+
+    #[test]
+    fn a_variable_must_not_lead_out_of_an_export() {
+        let home = tempfile::tempdir().expect("a directory");
+        let export = home.path().join("export");
+        for (below, is_allowed) in [("checkout/settings", false), ("export/staging", true)] {
+            std::fs::create_dir_all(home.path().join(below)).expect("made");
+            std::fs::create_dir_all(&export).expect("made");
+            std::fs::write(
+                export.join(TemplateRecord::FILE),
+                r#"{"settings": "settings"}"#,
+            )
+            .expect("written");
+            let settings = Some(home.path().join(below).display().to_string());
+            let given = Layout {
+                settings,
+                ..Layout::default()
+            };
+            assert_eq!(require_own_directories(&export, &given).is_ok(), is_allowed);
         }
     }
 }
