@@ -122,13 +122,10 @@ impl Backend {
                 return result;
             };
             let is_unsent = failure == HostFailure::Unreachable;
-            let counts_against_host = is_unsent
-                || matches!(failure, HostFailure::Status(_))
-                || !request.has_streamed_body();
-            if !failure.may_be_overload() && counts_against_host {
-                pool.record_failure(&host, failure, &hosts);
-            } else if counts_against_host {
+            if failure.may_be_overload() {
                 suspects.push((host.clone(), failure));
+            } else {
+                pool.record_failure(&host, failure, &hosts);
             }
             let is_retryable = has_retries
                 && (is_repeatable || (is_unsent && request.has_whole_body()))

@@ -83,7 +83,7 @@ impl<H: Handler> Client<H> {
     /// Whoever came in without a certificate gets nothing once the port asks for one.
     fn may_ask(&self) -> bool {
         let now = self.port.borrow();
-        Arc::ptr_eq(&now, &self.let_in) || now.secures_like(&self.let_in)
+        Arc::ptr_eq(&now, &self.let_in) || now.admits_clients_of(&self.let_in)
     }
 
     /// Whether the next answer is the last one.
@@ -293,7 +293,7 @@ async fn is_over<H: Handler>(client: &Client<H>, port: &Port, signals: &mut Sign
                 }
                 stage == Stage::Closing
             }
-            Ok(()) = signals.port.changed() => !signals.port.borrow_and_update().secures_like(port),
+            Ok(()) = signals.port.changed() => !signals.port.borrow_and_update().admits_clients_of(port),
             Ok(()) = signals.crowd.changed() => client.activity.idle() >= IDLE_IN_A_CROWD,
             () = idle.as_mut() => true,
             () = client.end.notified() => true,

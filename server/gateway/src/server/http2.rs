@@ -23,6 +23,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use super::activity::Busy;
 use super::connection::{Client, Signals, drive, is_endless};
 use super::{Handler, Incoming, Port};
+use crate::memory_budget::Reservation;
 
 /// As in Go.
 const MAX_STREAMS: u32 = 250;
@@ -96,6 +97,9 @@ async fn respond<H: Handler>(
     request: Request<hyper::body::Incoming>,
 ) -> io::Result<Response<ResponseBody<H::Body>>> {
     let busy = client.activity.begin();
+    // One connection may have hundreds of large heads. Beyond the budget, the stream is reset.
+    let head_bytes = request.headers().values().map(HeaderValue::len).sum();
+    let _head_memory = Reservation::of(head_bytes).map_err(io::Error::other)?;
     let mut request = request.map(|body| {
         if body.is_end_stream() {
             return Incoming::Nothing;

@@ -194,7 +194,7 @@ impl Server {
         }
     }
 
-    /// Serves new connections so. Those that are open go on, unless they are secured otherwise: they end after their answer.
+    /// Serves new connections so. Those that are open go on, unless it demands more of their clients: they end after their response.
     pub fn set_port(&self, port: Port) {
         self.port.send_replace(Arc::new(port));
     }

@@ -91,9 +91,13 @@ impl Port {
         self
     }
 
-    /// Whether a connection of `other` may go on under this: the same certificates are asked for and shown, apart from renewals.
-    pub(super) fn secures_like(&self, other: &Self) -> bool {
-        self.tls.as_ref().map(Tls::settings) == other.tls.as_ref().map(Tls::settings)
+    /// Whether a connection that was accepted under `earlier` may go on: this port demands nothing more of its client.
+    pub(super) fn admits_clients_of(&self, earlier: &Self) -> bool {
+        match (&self.tls, &earlier.tls) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(own), Some(earlier)) => own.settings().admits_clients_of(earlier.settings()),
+        }
     }
 }
 

@@ -58,3 +58,25 @@ async fn an_open_stream_is_counted_outlives_its_version_and_ends_properly_at_shu
         assert!(drained.unfinished == 0 && rest.is_ok(), "{rest:?}");
     }
 }
+
+#[tokio::test]
+async fn a_compressed_event_is_passed_on_before_the_next_one() {
+    let backend = raw::backend(|mut stream| async move {
+        read_head(&mut stream).await;
+        let head =
+            b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nContent-Encoding: gzip\r\n\r\n";
+        let mut encoder = flate2::write::GzEncoder::new(head.to_vec(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut encoder, b"data: 1\r\n\r\n").unwrap();
+        std::io::Write::flush(&mut encoder).unwrap();
+        stream.write_all(encoder.get_ref()).await.unwrap();
+        std::future::pending::<()>().await;
+    });
+    let endpoint = json!({"output_encoding": "no-op", "timeout": "30s"});
+    let gateway = Gateway::with_endpoint(backend.await, endpoint);
+    let mut stream = gateway.write("GET /a HTTP/1.0\r\n\r\n").await;
+    read_head(&mut stream).await;
+    assert_eq!(
+        read_head(&mut stream).await.as_deref(),
+        Some("data: 1\r\n\r\n")
+    );
+}

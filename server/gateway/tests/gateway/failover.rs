@@ -169,3 +169,32 @@ async fn health_checks_eject_a_host_without_any_request_and_bring_it_back() {
     sick.says("/health", 204, "text/plain", "");
     eventually("a recovery", || ejected(&gateway).is_empty()).await;
 }
+
+#[tokio::test]
+async fn a_host_that_drops_uploads_is_ejected_and_one_that_waits_for_a_client_is_not() {
+    let (first, second) = (Backend::start().await, Backend::start().await);
+    let dropping = raw::backend(|mut stream| async move {
+        // The head, and the chunked body up to its empty line.
+        read_head(&mut stream).await;
+        read_head(&mut stream).await;
+    });
+    let (dropping, options) = (dropping.await, json!({"max_failures": 1}));
+    let gateway = start(&[dropping, first.address], &options);
+    assert_eq!(post(&gateway, "order").await, 500);
+    assert_eq!(ejected(&gateway), [format!("http://{dropping}")]);
+
+    let gateway = Gateway::unconfigured();
+    gateway.apply_document(
+        &document(&[first.address, second.address], &options).replace("60s", "200ms"),
+    );
+    for body in [
+        "Content-Length: 9\r\n\r\nhalf",
+        "Transfer-Encoding: chunked\r\n\r\nno chunk\r\n",
+    ] {
+        let mut stream = gateway
+            .write(&format!("POST /a HTTP/1.1\r\nHost: x\r\n{body}"))
+            .await;
+        assert_eq!(raw::status(&read_head(&mut stream).await.unwrap()), 500);
+        assert!(ejected(&gateway).is_empty());
+    }
+}

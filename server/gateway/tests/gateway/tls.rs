@@ -229,3 +229,22 @@ async fn a_renewed_certificate_is_shown_and_a_broken_one_is_not() {
     );
     assert!(client(&second).connect(&gateway, "a.test").await.is_ok());
 }
+
+#[tokio::test]
+async fn a_connection_outlives_a_version_with_other_keys() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), authority());
+    let keys = ["a.test", "b.test"].map(|name| {
+        certify(dir.path(), name, &authority);
+        [pair(dir.path(), name)]
+    });
+    let gateway = Gateway::start(&Backend::start().await, USER);
+    gateway.server.set_port(port(json!({"keys": keys[0]})));
+    let open = client(&authority)
+        .connect(&gateway, "a.test")
+        .await
+        .unwrap();
+    gateway
+        .server
+        .set_port(port(json!({"keys": keys[1], "min_version": "TLS12"})));
+    assert_eq!(ask(open).await, "HTTP/1.1 200 OK");
+}

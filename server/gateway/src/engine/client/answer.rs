@@ -184,6 +184,8 @@ impl Unpacking {
             let piece = self.packed.split_to(self.packed.len().min(PIECE_BYTES));
             self.state = State::Unpacking;
             self.decoder.write_all(&piece)?;
+            // The decoder would hold a stream's latest event back until the next one.
+            self.decoder.flush()?;
         }
         Ok(std::mem::take(self.decoder.get_mut()).into())
     }

@@ -28,15 +28,22 @@ pub enum Stage {
 
 /// The stage of an attempt. The innermost layer sets it, because the others turn statuses and errors into one another.
 #[derive(Clone, Debug, Default)]
-pub struct AttemptProgress(Arc<Mutex<Stage>>);
+pub struct AttemptProgress(Arc<Mutex<Progress>>);
+
+#[derive(Debug, Default)]
+struct Progress {
+    stage: Stage,
+    /// Whether the client's body has failed, or is being waited for.
+    is_held_by_client: bool,
+}
 
 impl AttemptProgress {
     pub fn set(&self, stage: Stage) {
-        *lock(&self.0) = stage;
+        lock(&self.0).stage = stage;
     }
 
     pub fn stage(&self) -> Stage {
-        *lock(&self.0)
+        lock(&self.0).stage
     }
 
     /// How the host failed, if it did.
@@ -45,11 +52,13 @@ impl AttemptProgress {
         result: &Result<Answer, CallError>,
         failure_statuses: &[u16],
     ) -> Option<HostFailure> {
+        let is_held_by_client = lock(&self.0).is_held_by_client;
         match (self.stage(), result) {
             (Stage::Responded(status), _) if failure_statuses.contains(&status) => {
                 Some(HostFailure::Status(status))
             }
             (Stage::Unsent, _) => Some(HostFailure::Unreachable),
+            _ if is_held_by_client => None,
             (Stage::Broken, _) => Some(HostFailure::Broken),
             (Stage::Waiting | Stage::Responded(_), Err(CallError::Timeout)) => {
                 Some(HostFailure::Timeout)
@@ -71,6 +80,7 @@ pub struct RetryableRequest {
 struct LazyBody {
     unread: Arc<Mutex<Option<Incoming>>>,
     taken: Option<Incoming>,
+    progress: AttemptProgress,
 }
 
 impl RetryableRequest {
@@ -88,7 +98,6 @@ impl RetryableRequest {
         }
     }
 
-    /// With such a body, the client too can break an attempt or make it slow.
     pub fn has_streamed_body(&self) -> bool {
         self.unread_body.is_some()
     }
@@ -106,6 +115,7 @@ impl RetryableRequest {
             let body = LazyBody {
                 unread,
                 taken: None,
+                progress: progress.clone(),
             };
             request.body = ClientBody::Stream(Incoming::Wrapped(Box::new(body)));
         }
@@ -126,7 +136,12 @@ impl Body for LazyBody {
             this.taken = lock(&this.unread).take();
         }
         match &mut this.taken {
-            Some(body) => Pin::new(body).poll_frame(cx),
+            Some(body) => {
+                let polled = Pin::new(body).poll_frame(cx);
+                lock(&this.progress.0).is_held_by_client =
+                    matches!(polled, Poll::Pending | Poll::Ready(Some(Err(_))));
+                polled
+            }
             None => Poll::Ready(Some(Err(io::Error::other(
                 "an earlier attempt has read the request body",
             )))),

@@ -39,6 +39,16 @@ pub(super) struct Authorities {
 }
 
 impl TlsSettings {
+    /// Whether every client certificate that `earlier` accepted is accepted still. The server's own keys have no part in that.
+    pub(in crate::server) fn admits_clients_of(&self, earlier: &Self) -> bool {
+        self.clients.as_ref().is_none_or(|own| {
+            earlier.clients.as_ref().is_some_and(|earlier| {
+                (own.system || !earlier.system)
+                    && earlier.files.iter().all(|it| own.files.contains(it))
+            })
+        })
+    }
+
     /// What the configuration's root says. `None` for a port without TLS.
     pub fn read(root: &Map<String, Value>) -> Result<Option<Self>, TlsError> {
         let section = match root.get("tls") {
