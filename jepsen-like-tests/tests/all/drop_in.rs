@@ -184,12 +184,12 @@ fn the_link_takes_krakends_commands_and_exits_with_its_codes() -> Result<()> {
 fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
     let project = Project::new()?;
     let allowed = json!({
-        "proxy": {"max_payload": 1024},
+        "proxy": {"max_payload": 1024, "decompress_gzip": true},
         "qos/ratelimit/router": {"client_max_rate": 5, "strategy": "ip"},
     });
     let mut document = project.document(&allowed);
     document["extra_config"] = json!({
-        "router": {"disable_gzip": true},
+        "router": {"disable_gzip": true, "decompress_gzip": true},
         "security/http": {"hpkp_public_key": "pin"},
     });
     project.write("allowed.json", document)?;
