@@ -194,7 +194,8 @@ fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
     });
     project.write("allowed.json", document)?;
     let output = project.krakend("check -l -c allowed.json", &[], 0)?;
-    ensure!(output.matches("Enterprise").count() == 2, "{output}");
+    let in_both_places = "other gateways ignore it [doubtful-option] (and in 1 more place)";
+    ensure!(output.contains(in_both_places), "{output}");
     let unknown = json!({"proxy": {"colour": "red"}});
     project.write("unknown.json", project.document(&unknown))?;
     let output = project.krakend("check -l -c unknown.json", &[], 1)?;
