@@ -70,7 +70,7 @@ async fn download(client: &ApiClient, fleet: &str, file: &FileRef) -> anyhow::Re
     client.ask(ask).await
 }
 
-/// Whether the document is no longer the rendering of its template, as after an edit in the dashboard or `config adopt`.
+/// Whether the document differs from the rendering of its template, as after an edit in the dashboard or `config adopt`.
 fn is_edited(document: &[u8], record: &[u8]) -> bool {
     let record: TemplateRecord = serde_json::from_slice(record).unwrap_or_default();
     let document = serde_json::from_slice(document).unwrap_or_default();

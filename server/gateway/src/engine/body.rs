@@ -15,7 +15,7 @@ use super::gzip::GzipBody;
 use super::payload_limit;
 use crate::body_buffer::{ReadBodyError, read_body};
 use crate::memory_budget;
-use crate::server::{Incoming, Upgraded};
+use crate::server::{Incoming, UpgradedConnection};
 use crate::statistics::EndpointSeries;
 
 /// Why an answer ended before its end.
@@ -107,7 +107,7 @@ impl Body {
     }
 
     /// The connection of a backend that has switched protocols.
-    pub(super) fn into_upgraded(self) -> Option<Upgraded> {
+    pub(super) fn into_upgraded(self) -> Option<UpgradedConnection> {
         match self.kind {
             Kind::Stream { inner, .. } => inner.into_upgraded(),
             Kind::Full(_) | Kind::Gzip(_) => None,

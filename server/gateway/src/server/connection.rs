@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
 use super::session::Session;
-use super::{Handler, Incoming, Port, Stage, Upgraded, http2};
+use super::{Handler, Incoming, Port, Stage, UpgradedConnection, http2};
 use crate::header_values::is_event_stream;
 use crate::statistics::NO_ROUTE;
 
@@ -207,7 +207,7 @@ where
     let Some(task) = session.upgrade.take() else {
         return session.close().await;
     };
-    let upgraded = Upgraded {
+    let upgraded = UpgradedConnection {
         stream: Box::new(session.stream),
         buffer: session.read,
     };

@@ -21,7 +21,7 @@ pub use incoming::Incoming;
 pub use proxy_protocol::TrustedNetwork;
 pub use settings::Port;
 pub use tls::TlsSettings;
-pub(crate) use upgrade::{OnUpgrade, Upgraded, UpgradedStream};
+pub(crate) use upgrade::{OnUpgrade, UpgradedConnection, UpgradedStream};
 
 use crate::cores;
 use crate::tls::TlsError;

@@ -14,7 +14,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 pub type UpgradedStream = Box<dyn Duplex>;
 
 /// A connection that speaks HTTP no more.
-pub struct Upgraded {
+pub struct UpgradedConnection {
     pub stream: UpgradedStream,
     /// The bytes that came behind the HTTP head.
     pub buffer: BytesMut,
@@ -22,7 +22,7 @@ pub struct Upgraded {
 
 /// Serves the connection. The token is cancelled when it must be closed.
 pub(super) type UpgradeTask =
-    Box<dyn FnOnce(Upgraded, CancellationToken) -> BoxFuture<'static, ()> + Send>;
+    Box<dyn FnOnce(UpgradedConnection, CancellationToken) -> BoxFuture<'static, ()> + Send>;
 
 /// An extension of a 101 response. Extensions must be `Clone`, so clones share the one task.
 #[derive(Clone)]
@@ -30,7 +30,9 @@ pub struct OnUpgrade(Arc<Mutex<Option<UpgradeTask>>>);
 
 impl OnUpgrade {
     pub fn new(
-        task: impl FnOnce(Upgraded, CancellationToken) -> BoxFuture<'static, ()> + Send + 'static,
+        task: impl FnOnce(UpgradedConnection, CancellationToken) -> BoxFuture<'static, ()>
+        + Send
+        + 'static,
     ) -> Self {
         Self(Arc::new(Mutex::new(Some(Box::new(task)))))
     }

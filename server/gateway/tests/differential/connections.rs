@@ -15,7 +15,7 @@ use crate::sides::{self, BACKEND, Ours, Theirs};
 
 const CONVERSATIONS: u64 = 150;
 
-/// What the backend writes for each path, and whether it then closes.
+/// Each path, the backend's raw response to it, and whether the backend then closes the connection.
 const BACKEND_RESPONSES: [(&str, &str, bool); 13] = [
     (
         "plain",

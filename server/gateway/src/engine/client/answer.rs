@@ -12,7 +12,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use super::line::Answering;
 use super::outgoing::Outgoing;
 use crate::engine::body::BodyError;
-use crate::server::Upgraded;
+use crate::server::UpgradedConnection;
 
 /// What is unpacked at a time: what comes out may be a thousand times larger.
 const PIECE_BYTES: usize = 4 * 1024;
@@ -67,7 +67,7 @@ impl AnswerBody {
     }
 
     /// The connection, if the backend has switched protocols.
-    pub fn into_upgraded(self) -> Option<Upgraded> {
+    pub fn into_upgraded(self) -> Option<UpgradedConnection> {
         match self {
             AnswerBody::Plain(inner) => inner.into_upgraded(),
             AnswerBody::Heard(heard) => heard.0.into_upgraded(),

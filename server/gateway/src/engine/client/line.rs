@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use super::connect::Stream;
 use super::pool::{Sent, Shard};
 use crate::http1::{self, Length, Out, ResponseHead, Sending, Sizing};
-use crate::server::Upgraded;
+use crate::server::UpgradedConnection;
 
 /// More than this is no head of an answer any more. Go takes ten times as much as of a request.
 const MAX_HEAD_BYTES: usize = 10 * 1024 * 1024;
@@ -255,9 +255,9 @@ impl<B: Sent> Answering<B> {
     }
 
     /// The connection, for a response with status 101.
-    pub(super) fn into_upgraded(self) -> Option<Upgraded> {
+    pub(super) fn into_upgraded(self) -> Option<UpgradedConnection> {
         let line = self.line?;
-        Some(Upgraded {
+        Some(UpgradedConnection {
             stream: Box::new(line.stream),
             buffer: line.read,
         })

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::http1;
 use crate::layers::websocket::WebSocketOptions;
-use crate::server::{Upgraded, UpgradedStream};
+use crate::server::{UpgradedConnection, UpgradedStream};
 
 /// The pongs with this payload respond to the gateway's pings, and are not relayed.
 const PING_PAYLOAD: &[u8] = b"krakend-node";
@@ -63,8 +63,8 @@ struct Pump<'r> {
 
 /// Returns when both connections are closed.
 pub async fn run(
-    client: Upgraded,
-    backend: Upgraded,
+    client: UpgradedConnection,
+    backend: UpgradedConnection,
     options: &WebSocketOptions,
     shutdown: CancellationToken,
 ) {
