@@ -74,6 +74,17 @@ async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_acc
         ensure!(output.contains(words), "{output}");
     }
     ensure!(staged.serving().await? == [4; NODES]);
+
+    // Content that is being verified is published again only for a declaration that its rollout lacks.
+    closed["name"] = json!("again");
+    for (flags, words) in [
+        ("--verify 1h", "published v5"),
+        ("--expect slow", "published v6"),
+        ("--expect slow", "unchanged: v6"),
+    ] {
+        let output = staged.publish(&closed, flags, 0).await?;
+        ensure!(output.contains(words), "{output}");
+    }
     Ok(())
 }
 

@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::series::{Kind, MINUTE_MS, Packed, SeriesKey, Tier, floor};
+use crate::series::{Kind, MINUTE_MS, NO_ROUTE, Packed, SeriesKey, Tier, floor};
 use crate::{ClusterState, FleetName, Millis, NodeId, NodeState};
 use gone::Present;
 pub use gone::{Endpoints, ReadEndpoints};
@@ -25,9 +25,6 @@ const SILENT_MS: u64 = 3 * MINUTE_MS;
 const SINCE_MINUTES: u64 = 60;
 /// Endpoints, backends and nodes that are told of one fleet, the worst first.
 const MAX_EACH: usize = 3;
-/// Where nodes count requests while no gateway serves. None of them succeeds, so their share says nothing: they count for the fleet
-/// and the node alone.
-const NO_ROUTE: &str = "(no route)";
 
 /// From where on something is told. `None` and 0: never.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -310,6 +307,7 @@ impl Look<'_> {
             bad.retain(|(name, count)| {
                 let ends = match kind {
                     Kind::Backend => course.is_some_and(|it| it.has_left(*name)),
+                    // No request without a route succeeds, so their share counts only for the fleet and the node.
                     _ => name.0 == NO_ROUTE || !present.has(*name),
                 };
                 self.limits.is_bad(*count, limit) && !ends

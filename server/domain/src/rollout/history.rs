@@ -18,7 +18,7 @@ const ENOUGH_REQUESTS: u64 = 1_000;
 const MAX_MINUTES: u64 = 60;
 /// Nodes have followed an order after this time.
 const SETTLE_MS: u64 = 2_000;
-/// A shorter past may hold no whole sample.
+/// A shorter period may hold no whole sample.
 const MIN_OWN_PAST_MS: u64 = 25_000;
 /// How many nodes of its zone are asked for the past that a new node lacks.
 const MAX_STAND_INS: usize = 5;
@@ -105,7 +105,8 @@ impl History {
         };
         // Other nodes may have had the change since the rollout began, so a borrowed past ends there.
         let ends = [until_ms, reader.rollout.started_ms];
-        self.spans_versions |= reader.periods(until_ms).spans_versions;
+        let [own_spans_versions, borrowed_spans_versions] =
+            ends.map(|it| reader.periods(it).spans_versions);
         let [mut minutes, mut borrowed_minutes] = ends.map(|it| reader.minutes(it));
         // Nodes differ, so each must weigh about as much in the past as in the window.
         if !self.minutes.is_empty() {
@@ -133,6 +134,8 @@ impl History {
                 needs_fleet = true;
             }
         }
+        let borrows = needs_fleet || !borrowed.is_empty();
+        self.spans_versions |= own_spans_versions || (borrows && borrowed_spans_versions);
         self.fleet = merge_all(&reader.windows(&minutes, None));
         self.switched = if is_complete && !needs_fleet {
             self.switched.merge(&merge_all(&own))
@@ -220,9 +223,9 @@ impl Reader<'_> {
         periods.push(start_ms..until_ms);
         let clip = |it: &Range<Millis>| it.start.max(serving_since_ms)..it.end;
         let own: Vec<_> = periods.iter().map(clip).collect();
-        let own_ms: u64 = own.iter().map(|it| it.end.saturating_sub(it.start)).sum();
+        let is_short = |it: &Range<Millis>| it.end.saturating_sub(it.start) < MIN_OWN_PAST_MS;
         let has_old_nodes = self.rollout.batches.len() > 1;
-        let spans_versions = own_ms < MIN_OWN_PAST_MS && has_old_nodes;
+        let spans_versions = own.iter().all(is_short) && has_old_nodes;
         Periods {
             ranges: if spans_versions { periods } else { own },
             spans_versions,

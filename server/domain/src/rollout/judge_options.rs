@@ -145,6 +145,16 @@ impl JudgeOptions {
         self
     }
 
+    /// Whether these options add a declaration or an exclusion to `current`, or set another threshold.
+    pub fn changes(&self, current: &Self) -> bool {
+        let mut merged = current.clone().or(self.clone());
+        merged.settings = JudgeSettings {
+            exclude: merged.settings.exclude.clone(),
+            ..self.settings.clone().or(merged.settings)
+        };
+        merged != *current
+    }
+
     pub fn check(&self) -> Result<(), PolicyError> {
         if self.expected.len() > MAX_PATTERNS {
             let text = "at most 1000 findings can be expected: use patterns such as /admin/*";
@@ -358,5 +368,25 @@ mod tests {
         };
         assert!(matches("/order", "PUT", "/order") && !matches("/order", "GET", "/orders"));
         assert!(matches("GET /a/*", "GET", "/a/b") && !matches("GET /a/*", "PUT", "/a/b"));
+    }
+
+    #[test]
+    fn options_change_a_rollout_only_with_something_that_it_lacks() {
+        let options = |expected: &[&str], min_requests| JudgeOptions {
+            settings: JudgeSettings {
+                min_requests,
+                ..JudgeSettings::default()
+            },
+            expected: expected.iter().flat_map(|it| it.parse()).collect(),
+        };
+        let current = options(&["slow", "errors:/a"], Some(5));
+        for (expected, min_requests, changes) in [
+            (&[][..], None, false),
+            (&["errors:/a", "slow"], Some(5), false),
+            (&["errors:/b"], None, true),
+            (&[], Some(6), true),
+        ] {
+            assert_eq!(options(expected, min_requests).changes(&current), changes);
+        }
     }
 }

@@ -56,6 +56,8 @@ pub const MINUTE_MS: u64 = 60_000;
 pub const HOUR_MS: u64 = 3_600_000;
 /// Where everything beyond the bound on series is summed.
 pub const OTHER_SERIES: &str = "(other)";
+/// The name under which gateways count the requests that match no endpoint.
+pub(crate) const NO_ROUTE: &str = "(no route)";
 /// Of a state that was told nothing. Never changed: versions that read the same log must agree.
 pub const FIRST_STATISTICS_BYTES: u64 = 512 << 20;
 /// What a manager gives unless its settings say otherwise: minutes of a day and hours of a month for 100 nodes with 200 endpoints and

@@ -313,32 +313,27 @@ pub(super) async fn submit(
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
     submission: Submission,
 ) -> Result<Response, Failure> {
-    let Submission {
-        publication,
-        how,
-        options,
-        files,
-        warnings,
-        even_if_unchanged,
-    } = submission;
+    let publication = &submission.publication;
     let (fleet, parent) = (publication.fleet.clone(), publication.parent);
     let digest = publication.digest;
     let is_newest = |state: &ClusterState| {
         let newest = state.newest_version(&fleet);
         newest.is_some_and(|newest| newest.digest == digest)
     };
-    if !even_if_unchanged && (parent == Some(digest) || api.group.look(is_newest)) {
+    if !submission.even_if_unchanged && (parent == Some(digest) || api.group.look(is_newest)) {
         let asked = (caller, headers, request);
-        let unchanged = Box::pin(unchanged::answer(
-            api,
-            asked,
-            (&publication, &how),
-            &warnings,
-        ));
-        if let Some(answer) = unchanged.await? {
+        if let Some(answer) = Box::pin(unchanged::answer(api, asked, &submission)).await? {
             return Ok(answer);
         }
     }
+    let Submission {
+        publication,
+        how,
+        options,
+        files,
+        warnings,
+        ..
+    } = submission;
     let prepared = large::prepare(api, publication)
         .await?
         .with(api, how, files);

@@ -135,10 +135,9 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
     let min_requests = case.options.settings.min_requests();
     let has_baseline = old.requests + past.requests >= MIN_BASELINE.min(min_requests);
     let findings = find(case, &endpoints, &totals, has_baseline);
-    let judged: u64 = endpoints
-        .iter()
-        .map(|it| it.statistics.new_requests())
-        .sum();
+    // Scanners and misdirected probes say nothing about the version's endpoints.
+    let routed = endpoints.iter().filter(|it| !it.is_unrouted());
+    let judged: u64 = routed.map(|it| it.statistics.new_requests()).sum();
     let quiet = judged < min_requests || !has_baseline;
     let verdict = verdict(case, &endpoints, &findings, quiet);
     let mut notes = findings.notes;

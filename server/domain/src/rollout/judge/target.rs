@@ -6,7 +6,7 @@ use super::assessment::{Pair, Series};
 use super::{Case, Figures};
 use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
 use crate::rollout::{EndpointImpact, FindingKind, Reason, Share, Subject};
-use crate::series::{Cells, Kind, Merged, Packed};
+use crate::series::{Cells, Kind, Merged, NO_ROUTE, Packed};
 
 /// In a cache that is of any use, the request at this quantile is a hit.
 const HIT_QUANTILE: f64 = 0.25;
@@ -330,6 +330,11 @@ impl<'a> Target<'a> {
             };
             Share { some, ..share }
         })
+    }
+
+    /// Whether it stands for the requests that match no endpoint.
+    pub fn is_unrouted(&self) -> bool {
+        matches!(&self.subject, Subject::Endpoint { path, .. } if path == NO_ROUTE)
     }
 
     pub fn has_retired_requests(&self) -> bool {

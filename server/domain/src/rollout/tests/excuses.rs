@@ -158,3 +158,51 @@ fn the_window_waits_for_the_timeouts_of_an_endpoint_that_hangs() {
         assert_eq!(world.rollout().phase, phase, "{}", world.reason());
     }
 }
+
+#[test]
+fn pauses_between_failed_attempts_do_not_bring_back_an_earlier_version_as_a_baseline() {
+    let traffic = |version| {
+        let ms = if version == 2 { 10.0 } else { 900.0 };
+        Traffic {
+            answers: vec![("/orders", 200, 200, ms)],
+            ..Traffic::good()
+        }
+    };
+    // The second case has one period that is long enough only at the switch, and a canary without requests in it.
+    for (pauses_s, is_canary_idle) in [(&[10, 10, 10][..], false), (&[20], true)] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.run(180, traffic);
+        world.publish(2, How::default()).expect("published");
+        while world.rollout().is_under_way() {
+            world.run(10, traffic);
+        }
+        for (content, pause_s) in (3..).zip(pauses_s) {
+            if content > 3 {
+                world.run(10, traffic);
+                world.steer(Action::Abort).expect("aborted");
+            }
+            world.run_each(*pause_s, |_, version| {
+                if is_canary_idle {
+                    Traffic::of(&[])
+                } else {
+                    traffic(version)
+                }
+            });
+            world.publish(content, How::default()).expect("published");
+        }
+        // The nodes prepare.
+        world.now += 8_000;
+        world.run(300, traffic);
+        assert_eq!(world.rollout().phase, Phase::RolledBack, "{pauses_s:?}");
+    }
+}
+
+#[test]
+fn requests_without_a_route_do_not_make_a_window_judged() {
+    let stray = Traffic::of(&[("(no route)", 404, 50)]);
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.run(180, |_| stray.clone());
+    world.publish(2, How::default()).expect("published");
+    world.run(120, |_| stray.clone());
+    assert!(world.rollout().waits_for_traffic());
+}

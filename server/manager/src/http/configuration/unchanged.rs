@@ -5,12 +5,10 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{
-    ClusterState, Command, Digest, FleetName, How, NodeState, Publication, VersionRecord,
-};
+use krakend_domain::{ClusterState, Command, Digest, FleetName, NodeState, VersionRecord};
 use krakend_raft::StateView;
 
-use super::{created, published};
+use super::{Submission, created, published};
 use crate::http::{
     Api, access::Caller, deadline::deadline, problem::Failure, read::linearizable, write,
 };
@@ -20,15 +18,15 @@ use crate::http::{
 pub async fn answer(
     api: &Api,
     (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
-    (publication, how): (&Publication, &How),
-    warnings: &api::Checked,
+    submission: &Submission,
 ) -> Result<Option<Response>, Failure> {
     let view = linearizable(api, deadline(headers)?).await?;
-    let Some(newest) = served(&view.state, publication, how) else {
+    let Some(newest) = served(&view.state, submission) else {
         return Ok(None);
     };
+    let publication = &submission.publication;
     caller.may(&view.state, &Command::Publish(publication.clone()))?;
-    let (fleet, warnings) = (&publication.fleet, warnings.clone());
+    let (fleet, warnings) = (&publication.fleet, submission.warnings.clone());
     // It may be the newest because the first attempt of this request published it.
     if let Some(first) = write::first(api, caller, headers, request).await {
         return published(fleet, &first?, warnings).map(Some);
@@ -37,16 +35,15 @@ pub async fn answer(
     Ok(Some(told(fleet, version, &view, warnings)))
 }
 
-/// A gateway that refused it tries again only when it is published again. The same content may also be meant to overtake its own rollout.
-fn served<'a>(
-    state: &'a ClusterState,
-    publication: &Publication,
-    how: &How,
-) -> Option<&'a VersionRecord> {
+/// A gateway that refused it tries again only when it is published again. The same content may also be meant to overtake its own
+/// rollout, or to be judged with other options.
+fn served<'a>(state: &'a ClusterState, submission: &Submission) -> Option<&'a VersionRecord> {
+    let publication = &submission.publication;
     let newest = state.newest_version(&publication.fleet)?;
     if state.serving_version(&newest.fleet) != newest.number {
         let rollout = state.rollout_of(&newest.fleet, newest.number)?;
-        if !rollout.is_under_way() || how.urgent.is_some() {
+        let has_other_options = submission.options.changes(state.judge_options(rollout));
+        if !rollout.is_under_way() || submission.how.urgent.is_some() || has_other_options {
             return None;
         }
     }
