@@ -11,7 +11,7 @@ use tokio::time::timeout_at;
 use super::client::CallError;
 use super::escape;
 use super::exchange::{Answer, NextProxy, Proxy, Request};
-use super::failover::{AttemptProgress, HostFailure, HostPool, RetryableRequest, Stage};
+use super::failover::{AttemptProgress, HostPool, RetryState, RetryableRequest, Stage};
 use super::headers::Passing;
 use super::hosts::{Host, Hosts};
 use super::wildcards::REST;
@@ -93,54 +93,23 @@ impl Backend {
         let hosts = self.hosts.all(deadline).await?;
         let request = RetryableRequest::new(request);
         let is_repeatable = is_safe && !request.has_streamed_body();
-        let (has_budget, turn) = (pool.deposit(), self.hosts.next_turn());
-        let mut host = pool.choose(&hosts, &[], turn).ok_or(CallError::NoAddress)?;
-        let mut tried = Vec::new();
-        let mut suspects: Vec<(Arc<Host>, HostFailure)> = Vec::new();
+        let mut retries = RetryState::new(pool, &hosts, deadline, is_repeatable);
+        let first = pool.choose(&hosts, &[], self.hosts.next_turn());
+        let mut host = first.ok_or(CallError::NoAddress)?;
         loop {
-            tried.push(host.clone());
-            let has_retries = tried.len() <= pool.options.retries;
-            let may_retry = has_retries
-                && is_repeatable
-                && has_budget
-                && pool.choose(&hosts, &tried, turn).is_some();
-            let timeout = pool.options.attempt_timeout.filter(|_| may_retry);
-            let attempt_deadline = timeout.map_or(deadline, |it| {
-                deadline.min(tokio::time::Instant::now() + it)
-            });
             let progress = AttemptProgress::default();
+            let deadline = retries.begin_attempt(&host);
             let result = self
-                .attempt(&host, request.attempt(&progress), attempt_deadline)
+                .attempt(&host, request.attempt(&progress), deadline)
                 .await;
             let Some(failure) = progress.failure(&result, &pool.options.failure_statuses) else {
-                if matches!(progress.stage(), Stage::Responded(_)) {
-                    pool.record_success(&host);
-                }
-                for (suspect, failure) in &suspects {
-                    pool.record_failure(suspect, *failure, &hosts);
-                }
+                retries.finish(&host, matches!(progress.stage(), Stage::Responded(_)));
                 return result;
             };
-            let is_unsent = failure == HostFailure::Unreachable;
-            if failure.may_be_overload() {
-                suspects.push((host.clone(), failure));
-            } else {
-                pool.record_failure(&host, failure, &hosts);
+            match retries.next_host(&host, failure, request.has_whole_body()) {
+                Some(next) => host = next,
+                None => return result,
             }
-            let is_retryable = has_retries
-                && (is_repeatable || (is_unsent && request.has_whole_body()))
-                && tokio::time::Instant::now() < deadline;
-            let next = pool
-                .choose(&hosts, &tried, rand::random::<u32>() as usize)
-                .filter(|_| is_retryable);
-            let Some(next) = next.filter(|_| pool.withdraw(&host, failure)) else {
-                // If several hosts fail one request alike, the request is the likely cause.
-                if let [(suspect, failure)] = &suspects[..] {
-                    pool.record_failure(suspect, *failure, &hosts);
-                }
-                return result;
-            };
-            host = next;
         }
     }
 

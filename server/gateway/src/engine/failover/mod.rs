@@ -5,6 +5,7 @@
 mod attempt;
 mod health_check;
 mod pool_state;
+mod retry;
 
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::SystemTime;
@@ -13,14 +14,14 @@ use krakend_redact::without_secrets;
 use tokio::time::Instant;
 
 pub use attempt::{AttemptProgress, RetryableRequest, Stage};
-pub use pool_state::HostFailure;
+pub use retry::RetryState;
 
 use super::client::HttpClient;
 use super::hosts::{Host, Hosts};
 use crate::config::Backend;
 use crate::layers::Place;
 use crate::layers::failover::FailoverOptions;
-use pool_state::PoolState;
+use pool_state::{HostFailure, PoolState};
 
 /// A backend host that gets no requests because it fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,23 +102,23 @@ impl HostPool {
     }
 
     /// Adds one request's share to the retry budget, and returns whether that allows a retry.
-    pub fn deposit(&self) -> bool {
+    fn deposit(&self) -> bool {
         self.state().deposit()
     }
 
     /// Whether the budget allows a retry after this failure.
-    pub fn withdraw(&self, host: &Host, failure: HostFailure) -> bool {
+    fn withdraw(&self, host: &Host, failure: HostFailure) -> bool {
         self.state()
             .withdraw(&host.address, failure, Instant::now())
     }
 
-    pub fn record_success(&self, host: &Host) {
+    fn record_success(&self, host: &Host) {
         if self.state().record_success(&host.address, Instant::now()) {
             log_recovery(host);
         }
     }
 
-    pub fn record_failure(&self, host: &Host, failure: HostFailure, hosts: &[Arc<Host>]) {
+    fn record_failure(&self, host: &Host, failure: HostFailure, hosts: &[Arc<Host>]) {
         let addresses = hosts.iter().map(|it| it.address.as_str()).collect();
         if self
             .state()
