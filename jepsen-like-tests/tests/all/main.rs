@@ -43,6 +43,7 @@ mod faults;
 mod following;
 mod fresh;
 mod full_disk;
+mod gateway_process;
 mod haproxy;
 mod hosts;
 mod https;

@@ -1,0 +1,102 @@
+//! Settings of the embedded gateway that hold for its whole process, and so need a process of their own.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use http_body_util::Empty;
+use hyper::Request;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::options::sibling_bin_dir;
+use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::process::Process;
+use jepsen_like_tests::wait::{Seen, until};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Gateway {
+    port: u16,
+    _process: Process,
+    _dir: tempfile::TempDir,
+}
+
+impl Gateway {
+    async fn start(mut document: Value, environment: &[(&str, &str)]) -> Result<Self> {
+        let (dir, port) = (tempfile::tempdir()?, free(1)?[0]);
+        let file = dir.path().join("krakend.json");
+        (document["version"], document["port"]) = (json!(3), json!(port));
+        document["listen_ip"] = json!("127.0.0.1");
+        std::fs::write(&file, document.to_string())?;
+        let process = Process::start_with(
+            "gateway",
+            &sibling_bin_dir()?.join("krakend-node"),
+            &["run", "-c", &file.display().to_string()],
+            environment,
+            &dir.path().join("log"),
+        )?;
+        until("the gateway serves", TIMEOUT, || async {
+            let response = Ask::get("/__health").send(loopback(port), TIMEOUT).await?;
+            Ok(match response.status.as_u16() {
+                200 => Seen::Yes(()),
+                other => Seen::No(other.to_string()),
+            })
+        })
+        .await?;
+        Ok(Self {
+            port,
+            _process: process,
+            _dir: dir,
+        })
+    }
+}
+
+#[tokio::test]
+async fn the_environment_turns_on_the_compression_of_telemetry() -> Result<()> {
+    let collector = TcpListener::bind(loopback(0)).await?;
+    let port = collector.local_addr()?.port();
+    let exporter = json!({"name": "c", "host": "127.0.0.1", "port": port, "use_http": true});
+    let telemetry = json!({"metric_reporting_period": 1, "exporters": {"otlp": [exporter]}});
+    let document = json!({"extra_config": {"telemetry/opentelemetry": telemetry}});
+    let gateway = Gateway::start(document, &[("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip")]).await?;
+    Ask::get("/a").send(loopback(gateway.port), TIMEOUT).await?;
+
+    let mut export = BufReader::new(timeout(TIMEOUT, collector.accept()).await??.0);
+    let mut head = String::new();
+    while export.read_line(&mut head).await? > 2 {}
+    let head = head.to_ascii_lowercase();
+    ensure!(head.contains("content-encoding: gzip\r\n"), "{head}");
+    ensure!(export.read_u16().await? == 0x1f8b, "the body is not gzip");
+    Ok(())
+}
+
+#[tokio::test]
+async fn large_http2_heads_beyond_the_buffer_budget_are_reset_and_the_connection_goes_on()
+-> Result<()> {
+    let silent_backend = TcpListener::bind(loopback(0)).await?;
+    let host = format!("http://{}", silent_backend.local_addr()?);
+    let endpoint = json!({"endpoint": "/a", "backend": [{"host": [host], "url_pattern": "/"}]});
+    let document = json!({"use_h2c": true, "timeout": "1h", "endpoints": [endpoint]});
+    let budget = [("KRAKEND_NODE_MAX_BUFFER_BYTES", "2000000")];
+    let gateway = Gateway::start(document, &budget).await?;
+    let stream = TokioIo::new(TcpStream::connect(loopback(gateway.port)).await?);
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
+    tokio::spawn(connection);
+
+    let mut responses = JoinSet::new();
+    for _ in 0..50 {
+        let request = Request::get("http://x/a").header("x-large", "a".repeat(60_000));
+        responses.spawn(sender.send_request(request.body(Empty::<Bytes>::new())?));
+    }
+    let first = timeout(TIMEOUT, responses.join_next()).await?;
+    ensure!(first.context("a request")??.is_err(), "it got a response");
+    let health = Request::get("http://x/__health").body(Empty::new())?;
+    ensure!(sender.send_request(health).await?.status() == 200);
+    Ok(())
+}
