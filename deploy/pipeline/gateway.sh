@@ -22,15 +22,8 @@ check)
     ;;
 publish)
     message=$(git -C "$dir" log -1 --format='%h %<(180,trunc)%s' | sed 's/ *$//')
-    code=0
-    # Without a terminal nothing is asked, and an abort does not bar the content.
-    cm config publish "$dir" --message "$message" --wait --timeout "${TIMEOUT:-3h}" "$@" </dev/null || code=$?
-    # 3: it failed; 4: it took too long. A rollout that went back by itself has nothing left to abort.
-    # After any other code nothing was published, or somebody else's version is on its way: leave that alone.
-    if [ $code = 3 ] || [ $code = 4 ]; then
-        cm rollout abort --wait </dev/null 2>/dev/null || true
-    fi
-    exit $code
+    # Without a terminal nothing is asked.
+    cm config publish "$dir" --message "$message" --wait --timeout "${TIMEOUT:-3h}" --abort-on-failure "$@" </dev/null
     ;;
 *)
     echo "usage: $0 check|publish DIR [FLAG...]" >&2

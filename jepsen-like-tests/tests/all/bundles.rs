@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
 use jepsen_like_tests::wait::{Seen, until};
 use serde_json::{Value, json};
@@ -206,7 +207,7 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
 /// Runs the example pipeline as it is written, with these directories on its `PATH`.
 async fn pipeline(
     staged: &Staged,
-    (what, dir): (&str, &Path),
+    (command_line, dir): (&str, &Path),
     path: &[&Path],
     code: i32,
 ) -> Result<String> {
@@ -221,9 +222,11 @@ async fn pipeline(
     let programs = sibling_bin_dir()?;
     let usual = [programs.as_path(), Path::new("/usr/bin"), Path::new("/bin")];
     pipeline.env("PATH", std::env::join_paths(path.iter().chain(&usual))?);
+    let mut words = command_line.split(' ');
     let output = pipeline
-        .arg(what)
+        .args(words.next())
         .arg(dir)
+        .args(words)
         .env("TIMEOUT", "60s")
         .env("STAGE", "prod")
         .output()
@@ -231,7 +234,7 @@ async fn pipeline(
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(
         output.status.code() == Some(code),
-        "{what}: {}: {said}",
+        "{command_line}: {}: {said}",
         output.status
     );
     Ok(said)
@@ -305,6 +308,17 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     ensure!(said.contains("100 % fail"), "{said}");
     ensure!(staged.serving().await? == [2; NODES]);
     pipeline(&staged, ("publish", &dir), &[&tools], 1).await?;
+
+    // The job runs again while a colleague's version is on its way.
+    let token = staged.run("token create jonas --role operator -o json", 0);
+    let token: Value = serde_json::from_str(&token.await?)?;
+    let token_file = home.path().join("token");
+    write_private(&token_file, token["token"].as_str().unwrap_or_default())?;
+    let flags = format!("--verify 1h --yes --token-file {}", token_file.display());
+    staged.publish(&staged.document("own"), &flags, 0).await?;
+    pipeline(&staged, ("publish --if-changed", &dir), &[&tools], 3).await?;
+    let newest = staged.get("/v1/fleets/default/rollouts?limit=1").await?;
+    ensure!(!newest.to_string().contains("aborted"), "{newest}");
     Ok(())
 }
 

@@ -229,6 +229,19 @@ impl Which {
     }
 }
 
+/// Aborts without barring the content, and returns the rollout's last state in words.
+pub async fn abort_and_wait(
+    client: &ApiClient,
+    fleet: &str,
+    id: u64,
+    output: Output,
+) -> anyhow::Result<String> {
+    let path = path(fleet, &format!("/rollouts/{id}/abort"));
+    client.ask(Ask::post(path, &serde_json::json!({}))).await?;
+    let last = follow(client, (fleet, id), Patience::from_now(None), output).await?;
+    Ok(words::line(&last.summary))
+}
+
 /// What an action on rollout `id` did, and what comes next for who does not wait.
 fn done(action: Action, id: u64, after: &api::RolloutSummary, waits: bool) -> String {
     let name = words::name(after);

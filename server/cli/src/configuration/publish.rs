@@ -9,6 +9,7 @@ use crate::{
     Output,
     client::{ApiClient, Ask},
     commands::encode,
+    output::{Ended, LATE, REFUSED},
     refused::Refused,
     rollout::{self, Wait},
     tables::{self, plural},
@@ -22,6 +23,9 @@ const MAX_TOLD: usize = 20;
 pub struct After {
     #[command(flatten)]
     wait: Wait,
+    /// Abort this version's rollout if it halts or the time is over, and wait until the nodes are back. The exit code stays 3 or 4
+    #[arg(long, requires = "wait")]
+    abort_on_failure: bool,
     /// Show the values of changed secrets; they are hidden by default because output ends up in logs
     #[arg(long)]
     show_secrets: bool,
@@ -39,17 +43,18 @@ impl After {
         (fleet, published): (&str, &api::Published),
         output: Output,
     ) -> anyhow::Result<()> {
-        match (published.rollout, self.wait.patience()) {
-            (Some(id), Some(_)) => {
-                self.wait.follow(client, (fleet, id), output).await?;
-                wait::note_seat_waiters(client, fleet, published.number, output).await;
-                Ok(())
-            }
+        let version = (fleet, published.number);
+        let result = match (published.rollout, self.wait.patience()) {
+            (Some(id), Some(_)) => self.wait.follow(client, (fleet, id), output).await,
             (None, Some(patience)) => {
-                wait::after_publishing(client, (fleet, published.number), patience, output).await
+                return wait::after_publishing(client, version, patience, output).await;
             }
-            (_, None) => Ok(()),
+            (_, None) => return Ok(()),
+        };
+        if result.is_ok() {
+            wait::note_seat_waiters(client, fleet, published.number, output).await;
         }
+        self.abort_if_failed(client, version, result, output).await
     }
 
     /// The same for a version that was published earlier.
@@ -60,12 +65,32 @@ impl After {
         number: u64,
         output: Output,
     ) -> anyhow::Result<()> {
-        match self.wait.patience() {
-            Some(patience) => {
-                wait::after_publishing(client, (fleet, number), patience, output).await
-            }
-            None => Ok(()),
+        let Some(patience) = self.wait.patience() else {
+            return Ok(());
+        };
+        let version = (fleet, number);
+        let result = wait::after_publishing(client, version, patience, output).await;
+        self.abort_if_failed(client, version, result, output).await
+    }
+
+    async fn abort_if_failed(
+        self,
+        client: &ApiClient,
+        (fleet, number): (&str, u64),
+        mut result: anyhow::Result<()>,
+        output: Output,
+    ) -> anyhow::Result<()> {
+        let ended = result.as_mut().err().and_then(|it| it.downcast_mut());
+        let is_failure = |it: &&mut Ended| matches!(it.code, REFUSED | LATE);
+        if let Some(ended) = ended.filter(is_failure).filter(|_| self.abort_on_failure) {
+            let outcome = match wait::abort_unfinished(client, fleet, number, output).await {
+                Ok(None) => return result,
+                Ok(Some(line)) => format!("aborted; {line}"),
+                Err(error) => format!("the rollout of v{number} could not be aborted: {error:#}"),
+            };
+            ended.text = format!("{}\n{outcome}", ended.text);
         }
+        result
     }
 }
 

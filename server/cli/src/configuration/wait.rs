@@ -12,7 +12,7 @@ use crate::{
     output::{Ended, LATE, REFUSED, SUPERSEDED},
     refused::Refused,
     rollout::{
-        Patience,
+        Patience, abort_and_wait,
         follow::{self as staged, conclude},
     },
     tables::plural,
@@ -88,6 +88,23 @@ async fn was_rolled_back(client: &ApiClient, rollout: &api::Rollout) -> bool {
     let path = format!("/v1/fleets/{fleet}/versions?limit=1&cursor={cursor}");
     let list = client.get::<api::VersionList>(&path).await;
     list.is_ok_and(|it| it.versions.iter().any(was_rolled_back_by_hand))
+}
+
+/// Aborts the rollout of this version, never another's. Returns how it ended, or `None` if there was nothing to abort.
+pub async fn abort_unfinished(
+    client: &ApiClient,
+    fleet: &str,
+    number: u64,
+    output: Output,
+) -> anyhow::Result<Option<String>> {
+    let rollout: api::Rollout = client.get(&path(fleet, number)).await?;
+    let can_abort = |it: &api::RolloutSummary| {
+        !it.phase.is_over() && it.actions.contains(&api::RolloutAction::Abort)
+    };
+    match staged_id(&rollout).filter(|_| rollout.staged.as_ref().is_some_and(can_abort)) {
+        Some(id) => abort_and_wait(client, fleet, id, output).await.map(Some),
+        None => Ok(None),
+    }
 }
 
 /// Names the nodes that go on serving an older version because they wait for a seat.
