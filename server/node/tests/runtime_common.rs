@@ -334,3 +334,34 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         running.runtime.shutdown(Duration::from_secs(2)).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_is_served_for_the_whole_server_and_counted_under_its_path_s_endpoint() {
+    for gateway in gateways() {
+        let backend = Backend::start().await;
+        let running = Running::start(gateway.clone()).await;
+        let cors = json!({"extra_config": {"security/cors": {}}});
+        for (more, status) in [(cors, 204), (json!({}), 405)] {
+            let document = backend.document_with("v0", more);
+            running.runtime.apply(&document).await.expect("applied");
+            for (target, status) in [("*", 200), ("/item/7", status)] {
+                let address = running.runtime.local_addr();
+                let mut stream = TcpStream::connect(address).await.expect("connected");
+                let headers = "Origin: http://a\r\nAccess-Control-Request-Method: GET\r\n";
+                let request = format!("OPTIONS {target} HTTP/1.0\r\n{headers}\r\n");
+                stream.write_all(request.as_bytes()).await.expect("sent");
+                let mut response = String::new();
+                stream.read_to_string(&mut response).await.expect("read");
+                assert!(
+                    response.starts_with(&format!("HTTP/1.0 {status}")),
+                    "{gateway:?}: {response}"
+                );
+            }
+        }
+        let counted = running.runtime.take_statistics().await.endpoints;
+        let row = counted.iter().find(|it| it.endpoint == "/item/{id}");
+        let statuses = row.map(|it| it.status.clone());
+        assert_eq!(statuses, Some([(204, 1), (405, 1)].into()), "{gateway:?}");
+        running.runtime.shutdown(Duration::from_secs(2)).await;
+    }
+}

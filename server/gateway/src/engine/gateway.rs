@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
-use http::header::{ACCESS_CONTROL_REQUEST_METHOD, ALLOW, HeaderMap, HeaderValue};
+use http::header::{ALLOW, HeaderMap, HeaderValue};
 use http::{Method, Response, StatusCode};
 
 use super::body::{Body, ClientBody, Recorder};
@@ -181,10 +181,6 @@ impl Gateway {
     ) -> Response<Body> {
         let started = Instant::now();
         let (method, uri) = (parts.method.clone(), parts.uri.clone());
-        let asks_for = match parts.method {
-            Method::OPTIONS => parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD).cloned(),
-            _ => None,
-        };
         let response = match escape::decode(uri.path()) {
             // About the server and no resource of it (RFC 9110, 9.3.7).
             Some(_) if method == Method::OPTIONS && uri.path() == "*" => {
@@ -207,21 +203,29 @@ impl Gateway {
         };
         let mut response = match response.body().is_counted() {
             true => response,
-            // Nobody looked for a route. A browser that asks whether it may counts where it wants to go.
+            // A layer before the router has responded.
             false => {
-                let (method, path) = (method.as_str(), uri.path());
-                let wanted = asks_for.as_ref().and_then(|method| method.to_str().ok());
-                let endpoint = match self.table.endpoint_of(wanted.unwrap_or(method), path) {
-                    Some(endpoint) => endpoint.to_owned(),
-                    None => self.statistics.unrouted(method, path),
-                };
-                let series = self.statistics.endpoint(&endpoint, method);
+                let series = series_of(&self.table, &self.statistics, &method, uri.path());
                 counted(response, Recorder::new(series, started))
             }
         };
         let write_timeout = self.config.write_timeout;
         response.body_mut().set_write_timeout(write_timeout);
         response
+    }
+}
+
+/// For a request that no endpoint has handled.
+fn series_of(
+    table: &RouteTable,
+    statistics: &Statistics,
+    method: &Method,
+    path: &str,
+) -> Arc<EndpointSeries> {
+    let method = method.as_str();
+    match table.counted_endpoint(method, path) {
+        Some(endpoint) => statistics.endpoint(endpoint, method),
+        None => statistics.endpoint(&statistics.unrouted(method, path), method),
     }
 }
 
@@ -275,8 +279,7 @@ impl RequestRouter {
         started: Instant,
     ) -> Response<Body> {
         let (method, sent) = (&visit.parts.method, visit.parts.uri.path());
-        let endpoint = self.statistics.unrouted(method.as_str(), sent);
-        let series = self.statistics.endpoint(&endpoint, method.as_str());
+        let series = series_of(&self.table, &self.statistics, method, sent);
         let query = visit.parts.uri.query();
         let response = match found {
             Lookup::TrailingSlash => {

@@ -182,6 +182,21 @@ impl RouteTable {
         self.routes.get(index).map(|entry| entry.pattern.as_str())
     }
 
+    /// The endpoint under which a request is counted. OPTIONS counts under its path's endpoint whether or not anything serves it,
+    /// so that a version that loses CORS can be compared with one that has it.
+    pub fn counted_endpoint(&self, method: &str, path: &str) -> Option<&str> {
+        if method != "OPTIONS" {
+            return self.endpoint_of(method, path);
+        }
+        let decoded = decode(path)?;
+        let exact =
+            (self.methods.iter()).filter_map(|it| Some(*it.1.exact.at(&decoded).ok()?.value));
+        let wide =
+            (self.methods.iter()).filter_map(|it| Some(self.wildcard(&it.0, path).ok()?.index));
+        let index = exact.chain(wide).find(|it| *it < self.endpoints)?;
+        self.routes.get(index).map(|entry| entry.pattern.as_str())
+    }
+
     fn wildcard(&self, method: &str, sent: &str) -> Result<WildcardMatch, WildcardMiss> {
         let wildcards = self.wildcards.as_ref().ok_or(WildcardMiss::NoRoute)?;
         if self.removes_extra_slash {

@@ -11,6 +11,7 @@ use super::impact::{NormalizedDocument, backends};
 use super::routes::{EndpointKey, Predecessor, predecessors, renamed, successors};
 use super::values::equal;
 
+const CORS: &str = "security/cors";
 /// A namespace, the finding when it begins to reject requests, and the one when it stops.
 const PROTECTIONS: [(&str, FindingKind, Option<FindingKind>); 7] = [
     ("auth/validator", ClientErrors, Some(RejectionsGone)),
@@ -58,6 +59,11 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
     };
     for (kind, what) in differences(&old.root, &new.root) {
         add(None, kind, what);
+    }
+    if section(&old.root, CORS).is_some() && section(&new.root, CORS).is_none() {
+        let (method, path) = (Some("OPTIONS".into()), "/*".into());
+        let preflights = EndpointPattern { method, path };
+        add(Some(preflights), ClientErrors, format!("loses {CORS}"));
     }
     let mut add_all = |key: &EndpointKey, changes: Vec<(FindingKind, String)>| {
         for (kind, what) in changes {
@@ -228,5 +234,15 @@ mod tests {
             found,
             ["removed:GET /u/export", "rejections-gone:GET /u/{id}"]
         );
+    }
+
+    #[test]
+    fn preflights_are_expected_to_fail_without_cors() {
+        let (with, without) = (json!({"extra_config": {CORS: {}}}), json!({}));
+        assert_eq!(
+            declarable(&with, &without)[0].expect,
+            "client-errors:OPTIONS /*"
+        );
+        assert!(declarable(&without, &with).is_empty());
     }
 }

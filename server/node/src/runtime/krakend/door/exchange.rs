@@ -42,7 +42,7 @@ impl Exchange {
         let health =
             live.is_some_and(|l| l.health_path.as_deref() == Some(path)) || path == "/__health";
         let routes = live.and_then(|l| l.routes.as_ref());
-        let endpoint = routes.map(|r| match r.endpoint_of(method.as_str(), path) {
+        let endpoint = routes.map(|r| match r.counted_endpoint(method.as_str(), path) {
             Some(endpoint) => endpoint.to_owned(),
             None => statistics.unrouted(method.as_str(), path),
         });

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
-use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::{Either, Empty, Full};
 use hyper::body::Body;
 use krakend_gateway::{Answering, ExchangeError, Incoming};
@@ -44,6 +44,11 @@ async fn forward(
         request.method(),
         request.uri().path(),
     );
+    // As in Go's server: the request is about the server itself (RFC 9110, 9.3.7), and its target fits into no URL.
+    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
+        exchange.answered(StatusCode::OK);
+        return Response::new(Either::Right(Full::default()));
+    }
     let (mut parts, body) = request.into_parts();
     let client = live.rules.of(&parts.headers, peer);
     prepare_request(&mut parts.headers, client, live.is_secure);
