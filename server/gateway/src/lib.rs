@@ -18,6 +18,7 @@ mod layers;
 mod memory_budget;
 mod offload;
 pub mod parsers;
+mod send_buffer;
 mod server;
 mod statistics;
 mod tls;

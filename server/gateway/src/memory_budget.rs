@@ -114,6 +114,11 @@ impl Reservation {
         Ok(body.min(total))
     }
 
+    /// Optional work must leave the other half of the budget to requests that cannot do without it.
+    pub fn is_half_free(&self) -> bool {
+        self.budget.used_bytes.load(Relaxed) < self.budget.max_bytes.load(Relaxed) / 2
+    }
+
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), BudgetError> {
         if bytes <= self.bytes.max(UNCOUNTED_BYTES) {
             return Ok(());
@@ -190,7 +195,9 @@ mod tests {
             max_buffer_bytes: 100_000,
         });
         let (mut first, mut second) = (BUDGET.reservation(), BUDGET.reservation());
+        assert!(second.is_half_free());
         assert_eq!(first.grow_to(50_000), Ok(()));
+        assert!(!second.is_half_free());
         assert_eq!(first.grow_to(100_000), Ok(()));
         assert_eq!(second.grow_to(UNCOUNTED_BYTES), Ok(()));
         let slice = first.attach("data".into()).slice(1..);

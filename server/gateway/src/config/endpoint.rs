@@ -11,7 +11,7 @@ use super::walk::{Object, Walk};
 use super::{backend, extra, response_filters, routes, token_rules, websocket};
 use crate::layers::{Level, proxy};
 
-const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+pub const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 const ENCODINGS: [(&str, OutputEncoding); 7] = [
     ("json", OutputEncoding::Json),
     ("json-collection", OutputEncoding::JsonCollection),

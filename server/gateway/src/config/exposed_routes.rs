@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use memchr::memmem;
 
+use super::endpoint::METHODS;
 use super::judge::Message;
 use super::model::{CATCH_ALL, Endpoint, ServiceConfig};
 use super::report::{Report, Strictness};
@@ -13,7 +14,6 @@ use super::{read_leniently, source};
 use crate::engine::{Lookup, RouteTable};
 
 const CODE: &str = "less-protected-route";
-const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 const VALIDATOR: &str = "auth/validator";
 const PROTECTIONS: [&str; 4] = [
     VALIDATOR,

@@ -47,6 +47,7 @@ pub(crate) use walk::is_inert;
 pub use client_ip::ClientIpRules;
 pub use convert::as_krakend_reads;
 pub use duration::{nanoseconds, parse_duration};
+pub(crate) use endpoint::METHODS;
 pub use exposed_routes::may_have_wildcards;
 pub use files::check_files;
 pub use heard::Heard;

@@ -35,6 +35,7 @@ const TEXT_SUBTYPES: [&str; 6] = [
     "graphql",
     "x-www-form-urlencoded",
 ];
+const DIGESTS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
 
 struct Gzip {
     level: Compression,
@@ -83,14 +84,18 @@ impl Gzip {
         if !has_token(headers, header::VARY, "accept-encoding") {
             headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
         }
-        // Without memory for an encoder, the response goes out as it is.
-        let Some(Ok(memory)) = is_accepted.then(|| Reservation::of(ENCODER_BYTES)) else {
+        // Without memory to spare for an encoder, the response goes out as it is.
+        let mut memory = Reservation::default();
+        if !is_accepted || !memory.is_half_free() || memory.grow_to(ENCODER_BYTES).is_err() {
             return response;
-        };
+        }
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         headers.remove(header::CONTENT_LENGTH);
         headers.remove(header::ACCEPT_RANGES);
-        // A strong validator names exact bytes.
+        // Digests and a strong validator name exact bytes.
+        for name in DIGESTS {
+            headers.remove(name);
+        }
         if let Some(tag) = headers
             .get_mut(header::ETAG)
             .filter(|it| !it.as_bytes().starts_with(b"W/"))

@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 
 use super::escape::decode;
 use super::exchange::Params;
-use crate::config::CATCH_ALL;
+use crate::config::{CATCH_ALL, METHODS};
 
 /// The parameter that holds the rest of the path, as the client encoded it.
 pub const REST: &str = "*";
@@ -110,17 +110,20 @@ impl Wildcards {
         let (found, folded_prefix) = self
             .literal_match(method, path)
             .ok_or(WildcardMiss::NoRoute)?;
-        // Backends serve HEAD with their handler for GET.
-        let routes = self.routes(if method == "HEAD" { "GET" } else { method });
+        let rivals = self
+            .methods
+            .iter()
+            .filter(|it| may_run_handler(method, &it.0));
         for folded in fold_path(path)? {
-            let Some(routes) = routes else { break };
-            let prefixes = prefix_ends(&folded, self.max_depth).into_iter();
-            let winner = prefixes
-                .filter_map(|end| routes.folded_prefixes.at(&folded[..end]).ok())
-                .next();
-            let is_another = winner.is_some_and(|it| Some(it.value.as_str()) != folded_prefix);
-            if is_another || routes.folded_exact.at(&folded).is_ok() {
-                return Err(WildcardMiss::NoRoute);
+            for (_, routes) in rivals.clone() {
+                let prefixes = prefix_ends(&folded, self.max_depth).into_iter();
+                let winner = prefixes
+                    .filter_map(|end| routes.folded_prefixes.at(&folded[..end]).ok())
+                    .next();
+                let is_another = winner.is_some_and(|it| Some(it.value.as_str()) != folded_prefix);
+                if is_another || routes.folded_exact.at(&folded).is_ok() {
+                    return Err(WildcardMiss::NoRoute);
+                }
             }
         }
         Ok(found)
@@ -154,9 +157,9 @@ impl Wildcards {
             .into_iter()
             .find_map(with_prefix);
         found.or_else(|| {
-            let index = self
-                .catch_all
-                .filter(|_| !matches!(method, "CONNECT" | "TRACE"))?;
+            let is_method = |name: &str| method.eq_ignore_ascii_case(name);
+            let is_excluded = is_method("CONNECT") || is_method("TRACE");
+            let index = self.catch_all.filter(|_| !is_excluded)?;
             let (params, rest) = (Vec::new(), path.strip_prefix('/')?.to_owned());
             Some((
                 WildcardMatch {
@@ -167,6 +170,16 @@ impl Wildcards {
                 None,
             ))
         })
+    }
+}
+
+/// Whether a backend may run its handler for the method `routed` on a request with the method `sent`.
+fn may_run_handler(sent: &str, routed: &str) -> bool {
+    match sent {
+        "HEAD" => routed == "GET",
+        _ if sent == "OPTIONS" || METHODS.contains(&sent) => sent == routed,
+        // No endpoint could protect `delete` or `FOO`, but frameworks fold the case of a method, or ignore it.
+        _ => true,
     }
 }
 

@@ -21,6 +21,7 @@ use super::activity::Activity;
 use super::session::Session;
 use super::{Handler, Incoming, Port, Stage, UpgradedConnection, http2};
 use crate::header_values::is_event_stream;
+use crate::send_buffer;
 use crate::statistics::NO_ROUTE;
 
 /// With the kernel's nine probes, a client that has vanished is noticed after 150 seconds.
@@ -179,14 +180,14 @@ async fn detect_http2<H: Handler>(
     Some(first[..length] == *b"PRI")
 }
 
-/// Sets the options of Go's server.
 fn configure(stream: &TcpStream) -> io::Result<()> {
     // Small responses must not wait for the acknowledgement of the one before.
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_INTERVAL)
         .with_interval(KEEPALIVE_INTERVAL);
-    SockRef::from(stream).set_tcp_keepalive(&keepalive)
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)?;
+    send_buffer::limit_unsent(stream)
 }
 
 async fn over_http1<H, S>(stream: S, client: Arc<Client<H>>, port: &Port, mut signals: Signals)

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{COOKIE, HOST, HeaderValue};
-use http::{Request, Response};
+use http::header::{CONTENT_LENGTH, COOKIE, HOST, HeaderValue};
+use http::{Method, Request, Response, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
 use hyper::rt::Executor;
 use hyper::server::conn::http2;
@@ -110,7 +110,8 @@ async fn respond<H: Handler>(
     name_host(&mut request);
     join_cookies(&mut request);
     let method = request.method().clone();
-    let response = client.answer(request).await?;
+    let mut response = client.answer(request).await?;
+    let has_body = !omit_body(&method, &mut response);
     let is_endless = is_endless(
         &method,
         response.headers(),
@@ -122,6 +123,7 @@ async fn respond<H: Handler>(
     let response = response.map(|inner| ResponseBody {
         deadline: H::deadline(&inner),
         inner,
+        has_body,
         unsent: Bytes::new(),
         closing: is_endless.then(|| Box::pin(client.closing.clone().cancelled_owned())),
         send_timeout: client.send_timeout,
@@ -131,9 +133,26 @@ async fn respond<H: Handler>(
     Ok(response)
 }
 
+/// Returns whether a response must go without its body, which hyper would send. A response to HEAD keeps its length.
+fn omit_body<B: Body>(method: &Method, response: &mut Response<B>) -> bool {
+    let is_bodiless = matches!(response.status().as_u16(), 204 | 304);
+    if response.status() == StatusCode::NO_CONTENT {
+        response.headers_mut().remove(CONTENT_LENGTH);
+    }
+    if method == Method::HEAD
+        && !is_bodiless
+        && let Some(length @ 1..) = response.body().size_hint().exact()
+    {
+        let headers = response.headers_mut();
+        headers.entry(CONTENT_LENGTH).or_insert(length.into());
+    }
+    is_bodiless || method == Method::HEAD
+}
+
 /// Keeps its connection busy until it has been sent or dropped.
 struct ResponseBody<B> {
     inner: B,
+    has_body: bool,
     /// The rest of a large frame.
     unsent: Bytes,
     /// Ends an event stream.
@@ -185,7 +204,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.unsent.is_empty() && self.inner.is_end_stream()
+        !self.has_body || (self.unsent.is_empty() && self.inner.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -9,7 +9,7 @@ use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use krakend_gateway::ConnectionLimits;
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -61,7 +61,7 @@ async fn either_timeout_ends_a_download_to_a_stalled_client_over_both_protocols(
 }
 
 #[tokio::test]
-async fn a_client_that_keeps_reading_outlasts_the_send_timeout() {
+async fn a_client_that_keeps_reading_slowly_outlasts_the_send_timeout() {
     let (backend, mut hung_up) = endless_backend().await;
     let limits = ConnectionLimits {
         send_timeout: Duration::from_secs(3),
@@ -70,12 +70,34 @@ async fn a_client_that_keeps_reading_outlasts_the_send_timeout() {
     let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
     let gateway = Gateway::with_limits(limits, &json!({}), backend, endpoint);
     let mut client = gateway.write(GET).await;
-    let mut piece = vec![0; 8 << 20];
-    for _ in 0..20 {
-        client.read_exact(&mut piece).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    raw::read_slowly(&mut client, Duration::from_secs(7)).await;
     assert!(hung_up.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn a_response_to_head_has_no_body_over_http2() {
+    let (backend, root) = (Backend::start().await, json!({"use_h2c": true}));
+    let gateway =
+        Gateway::with_limits(ConnectionLimits::DEFAULT, &root, backend.address, json!({}));
+    let io = TokioIo::new(gateway.write("").await);
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
+    let (mut sender, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    for (url, status, length) in [("http://x/a", 405, "22"), ("http://x/b", 404, "18")] {
+        let request = Request::head(url).body(Empty::<Bytes>::new());
+        let response = sender.send_request(request.unwrap()).await.unwrap();
+        assert_eq!(response.status(), status);
+        assert_eq!(response.headers()["content-length"], length);
+        assert!(
+            response
+                .into_body()
+                .collect()
+                .await
+                .unwrap()
+                .to_bytes()
+                .is_empty()
+        );
+    }
 }
 
 #[tokio::test]

@@ -198,3 +198,20 @@ async fn a_host_that_drops_uploads_is_ejected_and_one_that_waits_for_a_client_is
         assert!(ejected(&gateway).is_empty());
     }
 }
+
+#[tokio::test]
+async fn in_a_rolling_restart_the_failing_host_takes_the_place_of_the_recovered_one() {
+    let (first, second) = (Backend::start().await, Backend::start().await);
+    let gateway = start(
+        &[first.address, second.address],
+        &json!({"ejection_time": "1h"}),
+    );
+    for (healthy, failing) in [(&first, &second), (&second, &first)] {
+        healthy.says("/user", 200, "application/json", "{}");
+        failing.says("/user", 503, "application/json", "{}");
+        for _ in 0..12 {
+            post(&gateway, "{}").await;
+        }
+        assert_eq!(ejected(&gateway), [format!("http://{}", failing.address)]);
+    }
+}

@@ -98,3 +98,14 @@ pub fn status(response: &str) -> u16 {
         .and_then(|it| it.parse().ok())
         .unwrap_or_else(|| panic!("no response: {response:?}"))
 }
+
+/// Reads about 200 kB a second, which takes longer than the tests' timeouts to free a third of a send buffer.
+pub async fn read_slowly(stream: &mut TcpStream, duration: Duration) {
+    let socket = socket2::SockRef::from(&*stream);
+    socket.set_recv_buffer_size(64 * 1024).unwrap();
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    for _ in 0..duration.as_millis() / 100 {
+        ticks.tick().await;
+        stream.read_exact(&mut vec![0; 20_000]).await.unwrap();
+    }
+}

@@ -1,6 +1,7 @@
 //! WebSockets between a real client and a real server.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use futures::{SinkExt as _, StreamExt as _};
 use krakend_gateway::{Strictness, check};
@@ -235,6 +236,25 @@ async fn a_client_that_responds_to_no_ping_is_dropped() {
         last.is_close(),
         "the gateway's own pong is not relayed: {last:?}"
     );
+}
+
+#[tokio::test]
+async fn a_peer_that_catches_up_slowly_is_not_dropped_for_its_pace_or_its_late_pong() {
+    let mut server = SocketServer::start().await;
+    let options =
+        json!({"write_wait": "3s", "pong_wait": "3s", "timeout": "3s", "max_message_size": 10_000});
+    let gateway = server.gateway(options, json!({}));
+    for is_client_slow in [true, false] {
+        let (mut slow, mut fast) = server.open(&gateway).await;
+        if !is_client_slow {
+            std::mem::swap(&mut slow, &mut fast);
+        }
+        let sending = async { while fast.send(Message::binary(vec![0; 10_000])).await.is_ok() {} };
+        tokio::select! {
+            () = raw::read_slowly(slow.get_mut(), Duration::from_secs(8)) => {}
+            () = sending => panic!("the socket was closed; slow client: {is_client_slow}"),
+        }
+    }
 }
 
 #[test]

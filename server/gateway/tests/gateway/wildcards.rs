@@ -33,6 +33,7 @@ async fn the_most_specific_route_wins_and_its_backend_gets_the_rest_as_it_was_en
         ("GET /t/acme/a", "GET /tenants/acme/a"),
         ("GET /", "GET /legacy/"),
         ("DELETE /v1/me?a=1", "DELETE /legacy/v1/me?a=1"),
+        ("PROPFIND /other", "PROPFIND /legacy/other"),
         ("HEAD /other", "HEAD /legacy/other"),
     ] {
         assert_eq!(
@@ -118,7 +119,12 @@ async fn no_spelling_gets_around_a_token_check_or_out_of_the_prefix() {
                 "{path}: {code} with {router}, {wildcard}"
             );
         }
-        assert_eq!(status(&gateway.exchange("HEAD /v1/admin", "").await), 405);
+        for method in ["HEAD", "head", "get", "Delete", "PROPFIND", "trace"] {
+            for path in ["/v1/admin", "/v1/secret/a"] {
+                let response = gateway.exchange(&format!("{method} {path}"), "").await;
+                assert_eq!(status(&response), 405, "{method} {path}");
+            }
+        }
         assert_eq!(backend.asked(), 0);
     }
     let gateway = Gateway::start(&backend, &protected("/__catchall"));

@@ -107,7 +107,10 @@ impl Connector {
     }
 
     async fn direct(&mut self, to: Uri) -> Result<Stream, Failure> {
-        let stream = Stream::Tcp(self.tcp.call(to.clone()).await?);
+        let stream = self.tcp.call(to.clone()).await?;
+        // The connection works without it.
+        let _ = crate::send_buffer::limit_unsent(stream.inner());
+        let stream = Stream::Tcp(stream);
         match to.scheme() == Some(&Scheme::HTTPS) {
             true => self.secure(stream, &to).await,
             false => Ok(stream),

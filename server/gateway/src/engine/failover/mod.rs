@@ -82,7 +82,8 @@ impl HostPool {
         }
     }
 
-    /// The next host in turn that is not in `tried`. It is an ejected one only if no other is left.
+    /// The next host in turn that is not in `tried`. It is an ejected one only if no other is left, or if all hosts fail:
+    /// one that was ejected earlier may have recovered, and the last one could not bear all requests.
     pub fn choose(
         &self,
         hosts: &[Arc<Host>],
@@ -93,9 +94,10 @@ impl HostPool {
         let untried = hosts
             .iter()
             .filter(|it| !tried.iter().any(|other| other.address == it.address));
+        let do_all_fail = hosts.iter().all(|it| state.is_failing(&it.address, now));
         let available = untried
             .clone()
-            .filter(|it| !state.is_ejected(&it.address, now));
+            .filter(|it| do_all_fail || !state.is_ejected(&it.address, now));
         in_turn(available, turn)
             .or_else(|| in_turn(untried, turn))
             .cloned()
@@ -112,8 +114,8 @@ impl HostPool {
             .withdraw(&host.address, failure, Instant::now())
     }
 
-    fn record_success(&self, host: &Host) {
-        if self.state().record_success(&host.address, Instant::now()) {
+    fn record_success(&self, host: &Host, sent: Instant) {
+        if self.state().record_success(&host.address, sent) {
             log_recovery(host);
         }
     }

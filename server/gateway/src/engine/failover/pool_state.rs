@@ -42,6 +42,7 @@ impl HostFailure {
 pub struct Ejection {
     pub cause: HostFailure,
     pub since: SystemTime,
+    began: Instant,
     until: Instant,
     /// It lasts beyond `until`, up to the next health check that passes.
     awaits_check: bool,
@@ -77,6 +78,16 @@ impl PoolState {
         ejection.is_some_and(|it| it.awaits_check || now < it.until)
     }
 
+    /// Whether a host is ejected, or would be if others were not.
+    pub fn is_failing(&self, address: &str, now: Instant) -> bool {
+        let max_failures = self.options.max_failures;
+        let is_due = |it: &HostState| {
+            let failures = it.failed_requests.max(it.failed_checks);
+            it.ejection.is_none() && max_failures > 0 && failures >= max_failures
+        };
+        self.is_ejected(address, now) || self.hosts.get(address).is_some_and(is_due)
+    }
+
     pub fn ejections(&self, now: Instant) -> impl Iterator<Item = (&str, &Ejection)> {
         let all = self
             .hosts
@@ -103,18 +114,13 @@ impl PoolState {
     }
 
     /// Returns whether the host has recovered. A response to a request from before its ejection does not end that.
-    pub fn record_success(&mut self, address: &str, now: Instant) -> bool {
-        let is_ejected = self.is_ejected(address, now);
+    pub fn record_success(&mut self, address: &str, sent: Instant) -> bool {
         let Some(host) = self.hosts.get_mut(address) else {
             return false;
         };
-        // Unlike a late response, a new connection shows that it is back.
-        let was_unreachable =
-            |it: &mut Ejection| it.cause == HostFailure::Unreachable && !it.awaits_check;
         host.failed_requests = 0;
-        host.ejection
-            .take_if(|it| !is_ejected || was_unreachable(it))
-            .is_some()
+        let has_recovered = |it: &mut Ejection| sent > it.began && !it.awaits_check;
+        host.ejection.take_if(has_recovered).is_some()
     }
 
     /// Returns whether the host has recovered. A check does not speak for requests that got a status or a timeout.
@@ -184,6 +190,7 @@ impl PoolState {
         host.ejection = Some(Ejection {
             cause: failure,
             since: earlier.as_ref().map_or_else(SystemTime::now, |it| it.since),
+            began: now,
             until: now + self.options.ejection_time * (1 << repeats),
             awaits_check: is_check,
             repeats,
@@ -249,6 +256,17 @@ mod tests {
                 .for_each(|it| fail(&mut pool, it, failure, 10, now));
             assert_eq!(pool.ejections(now).count(), ejected, "{failure}");
         }
+    }
+
+    #[test]
+    fn a_host_that_serves_a_request_from_after_its_ejection_makes_room_for_another() {
+        let (mut pool, now) = (pool(), Instant::now());
+        fail(&mut pool, "a", Status(503), 3, now);
+        fail(&mut pool, "b", Status(503), 3, now);
+        assert!(pool.is_failing("b", now) && !pool.is_ejected("b", now));
+        assert!(pool.record_success("a", now + Duration::from_millis(1)));
+        fail(&mut pool, "b", Status(503), 1, now);
+        assert!(!pool.is_failing("a", now) && pool.is_ejected("b", now));
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub struct RetryState<'p> {
     /// Whether the request may be sent again after a host has received it.
     is_repeatable: bool,
     has_budget: bool,
+    attempt_began: Instant,
     tried: Vec<Arc<Host>>,
     /// Failures that the request itself may have caused. They count once another host has served it.
     suspects: Vec<(Arc<Host>, HostFailure)>,
@@ -33,6 +34,7 @@ impl<'p> RetryState<'p> {
             deadline,
             is_repeatable,
             has_budget: pool.deposit(),
+            attempt_began: Instant::now(),
             tried: Vec::new(),
             suspects: Vec::new(),
         }
@@ -45,18 +47,21 @@ impl<'p> RetryState<'p> {
     /// Returns the attempt's deadline. The last possible attempt gets all of the request's time.
     pub fn begin_attempt(&mut self, host: &Arc<Host>) -> Instant {
         self.tried.push(host.clone());
+        self.attempt_began = Instant::now();
         let may_retry = self.has_retries()
             && self.is_repeatable
             && self.has_budget
             && self.pool.choose(self.hosts, &self.tried, 0).is_some();
         let timeout = self.pool.options.attempt_timeout.filter(|_| may_retry);
-        timeout.map_or(self.deadline, |it| self.deadline.min(Instant::now() + it))
+        timeout.map_or(self.deadline, |it| {
+            self.deadline.min(self.attempt_began + it)
+        })
     }
 
     /// Ends the request after an attempt in which the host did not fail.
     pub fn finish(self, host: &Host, has_responded: bool) {
         if has_responded {
-            self.pool.record_success(host);
+            self.pool.record_success(host, self.attempt_began);
         }
         for (suspect, failure) in &self.suspects {
             self.pool.record_failure(suspect, *failure, self.hosts);

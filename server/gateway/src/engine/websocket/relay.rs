@@ -4,12 +4,13 @@
 //! headers are read to limit a message's size, and to put the gateway's own pings and close frames between two frames.
 
 use std::future::poll_fn;
-use std::io::Cursor;
+use std::io::{self, Cursor};
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
+use futures::FutureExt as _;
 use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, OpCode};
@@ -46,13 +47,18 @@ struct CloseSignal {
     token: CancellationToken,
 }
 
+/// When a peer last showed that it is there: it sent something, or took data that was waiting for it. The pong of a peer that is
+/// catching up comes late, because the ping waits behind that data.
+struct LastActivity(Mutex<Instant>);
+
 /// One direction.
 struct Pump<'r> {
     reader: ReadHalf<UpgradedStream>,
     buffer: BytesMut,
     writer: WriteHalf<UpgradedStream>,
     is_from_client: bool,
-    last_read: Instant,
+    sender_activity: &'r LastActivity,
+    receiver_activity: &'r LastActivity,
     /// The part of the current message that has passed.
     message_bytes: u64,
     /// Whether the writer's peer has a part of a frame, so that no other may be written.
@@ -71,12 +77,14 @@ pub async fn run(
     let close = CloseSignal::default();
     let (client_reader, client_writer) = tokio::io::split(client.stream);
     let (backend_reader, backend_writer) = tokio::io::split(backend.stream);
-    let pump = |reader, buffer, writer, is_from_client| Pump {
+    let activity = [(); 2].map(|()| LastActivity(Mutex::new(Instant::now())));
+    let pump = |reader, buffer, writer, is_from_client: bool| Pump {
         reader,
         buffer,
         writer,
         is_from_client,
-        last_read: Instant::now(),
+        sender_activity: &activity[usize::from(is_from_client)],
+        receiver_activity: &activity[usize::from(!is_from_client)],
         message_bytes: 0,
         is_inside_frame: false,
         options,
@@ -137,6 +145,16 @@ impl CloseSignal {
     fn request(&self, reason: CloseReason) {
         let _ = self.reason.set(reason);
         self.token.cancel();
+    }
+}
+
+impl LastActivity {
+    fn get(&self) -> Instant {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn touch(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 }
 
@@ -240,11 +258,16 @@ impl Pump<'_> {
         } else {
             (self.options.backend_timeout, CloseReason::BackendLost)
         };
-        let reading = poll_fn(|cx| http1::fill(&mut self.reader, &mut self.buffer, room, cx));
-        let Ok(Ok(1..)) = timeout_at(self.last_read + limit, reading).await else {
-            return Err(lost);
-        };
-        self.last_read = Instant::now();
+        loop {
+            let since = self.sender_activity.get();
+            let reading = poll_fn(|cx| http1::fill(&mut self.reader, &mut self.buffer, room, cx));
+            match timeout_at(since + limit, reading).await {
+                Ok(Ok(1..)) => break,
+                Err(_) if self.sender_activity.get() > since => {}
+                _ => return Err(lost),
+            }
+        }
+        self.sender_activity.touch();
         Ok(())
     }
 
@@ -261,22 +284,41 @@ impl Pump<'_> {
         Ok(())
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), CloseReason> {
-        let writing = async {
-            self.writer.write_all(bytes).await?;
-            self.writer.flush().await
+    async fn write(&mut self, mut bytes: &[u8]) -> Result<(), CloseReason> {
+        let lost = if self.is_from_client {
+            CloseReason::BackendLost
+        } else {
+            CloseReason::ClientLost
         };
-        match timeout(self.options.write_timeout, writing).await {
-            Ok(Ok(())) => Ok(()),
-            _ if self.is_from_client => Err(CloseReason::BackendLost),
-            _ => Err(CloseReason::ClientLost),
+        let (limit, activity) = (self.options.write_timeout, self.receiver_activity);
+        while !bytes.is_empty() {
+            let written = make_progress(self.writer.write(bytes), limit, activity).await;
+            bytes = &bytes[written.filter(|it| *it > 0).ok_or(lost)?..];
         }
+        let flushed = make_progress(self.writer.flush(), limit, activity).await;
+        flushed.ok_or(lost)
     }
 
     async fn drain(&mut self) {
         let _ = self.writer.shutdown().await;
         let _ = tokio::io::copy(&mut self.reader, &mut tokio::io::sink()).await;
     }
+}
+
+/// Runs one write. If it had to wait, its success shows that the receiver reads.
+async fn make_progress<T>(
+    write: impl Future<Output = io::Result<T>>,
+    limit: Duration,
+    receiver: &LastActivity,
+) -> Option<T> {
+    // Without the scheduler's budget, only a full socket makes it wait.
+    let mut write = pin!(tokio::task::unconstrained(write));
+    if let Some(result) = write.as_mut().now_or_never() {
+        return result.ok();
+    }
+    let result = timeout(limit, write).await.ok()?.ok()?;
+    receiver.touch();
+    Some(result)
 }
 
 /// The header of the frame at the beginning of a buffer.
