@@ -59,7 +59,7 @@ const OWN: usize = 8;
 const NOBODY: HeaderValue = HeaderValue::from_static("unknown");
 
 /// They belong to one connection (RFC 9110, section 7.6.1) and never travel on.
-const HOP_BY_HOP: [HeaderName; 9] = [
+static HOP_BY_HOP: [HeaderName; 9] = [
     header::CONNECTION,
     KEEP_ALIVE,
     PROXY_CONNECTION,

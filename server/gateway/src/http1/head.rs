@@ -105,11 +105,10 @@ fn take_headers(
     };
     for Header { name, value } in parsed {
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| Unread::Malformed)?;
-        let value = match memchr(b'\n', value) {
-            None => HeaderValue::from_maybe_shared(head.slice_ref(value)),
-            Some(_) => HeaderValue::from_bytes(&unfolded(value)),
-        };
-        let value = value.map_err(|_| Unread::Malformed)?;
+        // A folded value has a line break, which no header value may hold.
+        let value = HeaderValue::from_maybe_shared(head.slice_ref(value))
+            .or_else(|_| HeaderValue::from_bytes(&unfolded(value)))
+            .map_err(|_| Unread::Malformed)?;
         if name == header::CONTENT_LENGTH {
             let length = length(value.as_bytes()).ok_or(Unread::Malformed)?;
             match told.length.replace(length) {
@@ -243,8 +242,13 @@ pub fn read_request(head: &Bytes) -> Result<RequestHead, Flaw> {
 
 fn check_host(headers: &HeaderMap, method: &Method, version: Version) -> Result<(), Flaw> {
     let mut hosts = headers.get_all(header::HOST).iter();
-    let may_stand =
-        |byte: &u8| byte.is_ascii_alphanumeric() || b"!$%&()*+,-.:;=[']_~".contains(byte);
+    let may_stand = |byte: &u8| {
+        byte.is_ascii_alphanumeric()
+            || matches!(
+                byte,
+                b'!' | b'$'..=b'.' | b':' | b';' | b'=' | b'[' | b']' | b'_' | b'~'
+            )
+    };
     match (hosts.next(), hosts.next()) {
         (None, _) if version == Version::HTTP_11 && method != Method::CONNECT => Err(Flaw::NoHost),
         (Some(host), None) if !host.as_bytes().iter().all(may_stand) => Err(Flaw::BadHost),

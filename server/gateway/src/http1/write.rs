@@ -149,14 +149,15 @@ pub fn write_length(length: u64, out: &mut Vec<u8>) {
 /// Writes headers, with names as Go writes them (`X-Request-Id`), which some scripts look for.
 pub fn write_headers(headers: &HeaderMap, out: &mut Vec<u8>) {
     for (name, value) in headers {
-        let start = out.len();
-        out.extend_from_slice(name.as_str().as_bytes());
-        let mut begins = true;
-        for letter in &mut out[start..] {
-            if begins {
-                letter.make_ascii_uppercase();
+        let (start, name) = (out.len(), name.as_str().as_bytes());
+        out.extend_from_slice(name);
+        if let Some((first, rest)) = out[start..].split_first_mut() {
+            first.make_ascii_uppercase();
+            for (letter, before) in rest.iter_mut().zip(name) {
+                if *before == b'-' {
+                    letter.make_ascii_uppercase();
+                }
             }
-            begins = *letter == b'-';
         }
         out.extend_from_slice(b": ");
         out.extend_from_slice(value.as_bytes());
