@@ -16,7 +16,7 @@ use simulation::{Outcome, simulate};
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Options {
     /// The first seed. The judge is tuned on seeds below the default, and reported on the others
-    #[arg(long, default_value_t = 4_000_000)]
+    #[arg(long, default_value_t = 6_000_000)]
     pub seed: u64,
     /// Harmless rollouts, and as many severely bad ones
     #[arg(long, default_value_t = 1_000)]

@@ -17,7 +17,7 @@ pub struct EndpointImpact {
     pub is_replaced: bool,
     /// An added endpoint takes some of its requests, or it gets those of a removed one.
     pub is_shadowed: bool,
-    /// Something that can reject a request with 401 or 403 differs.
+    /// Something with which the gateway itself can respond with 401 or 403 differs.
     pub access_changed: bool,
     /// A rate limit differs, so that fewer 429 cannot be put down to a refilled quota.
     pub limit_changed: bool,

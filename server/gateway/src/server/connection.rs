@@ -76,9 +76,12 @@ impl<H: Handler> Client<H> {
     pub(super) fn record_oversized_head(&self, head: &[u8]) {
         let method = head.split(|byte| *byte == b' ').next().unwrap_or_default();
         let method = str::from_utf8(method).unwrap_or_default();
-        let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.as_u16();
+        self.record_rejection(method, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+    }
+
+    fn record_rejection(&self, method: &str, status: StatusCode) {
         let statistics = self.handler.statistics();
-        statistics.record_request(NO_ROUTE, method, status, Duration::ZERO, 0);
+        statistics.record_request(NO_ROUTE, method, status.as_u16(), Duration::ZERO, 0);
     }
 
     /// Whoever came in without a certificate gets nothing once the port asks for one.
@@ -144,7 +147,13 @@ pub(super) async fn serve<H: Handler>(
             http2::serve(stream, client, &port, signals).await;
         }
         Ok(stream) => over_http1(stream, client, &port, signals).await,
-        Err(error) => tracing::debug!(%error, %peer, "a client did not come through TLS"),
+        Err(error) => {
+            tracing::debug!(%error, %peer, "a TLS handshake failed");
+            // Rollouts must see a version that locks clients out. A probe that only connects and closes is no such client.
+            if error.kind() == io::ErrorKind::InvalidData {
+                client.record_rejection("", StatusCode::BAD_REQUEST);
+            }
+        }
     }
 }
 
@@ -157,7 +166,10 @@ async fn handshake(
     if first[0].is_ascii_uppercase() {
         stream.write_all(NO_TLS).await?;
         stream.shutdown().await?;
-        return Err(io::Error::other("it speaks plain HTTP"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it speaks plain HTTP",
+        ));
     }
     TlsAcceptor::from(config.clone()).accept(stream).await
 }

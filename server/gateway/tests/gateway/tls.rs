@@ -231,6 +231,27 @@ async fn a_renewed_certificate_is_shown_and_a_broken_one_is_not() {
 }
 
 #[tokio::test]
+async fn a_rejected_handshake_is_counted_and_a_probe_is_not() {
+    let (dir, unknown) = (tempfile::tempdir().unwrap(), authority());
+    certify(dir.path(), "a.test", &authority());
+    let gateway = Gateway::start(&Backend::start().await, USER);
+    let keys = [pair(dir.path(), "a.test")];
+    gateway.server.set_port(port(json!({ "keys": keys })));
+    drop(gateway.write("").await);
+    assert!(client(&unknown).connect(&gateway, "a.test").await.is_err());
+    eventually("both connections have ended", || {
+        let counted = gateway.statistics.snapshot();
+        counted.open_connections == 0 && !counted.endpoints.is_empty()
+    })
+    .await;
+    let row = &gateway.statistics.snapshot().endpoints[0];
+    assert_eq!(
+        (&*row.endpoint, &row.status),
+        ("(no route)", &[(400, 1)].into())
+    );
+}
+
+#[tokio::test]
 async fn a_connection_outlives_a_version_with_other_keys() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), authority());
     let keys = ["a.test", "b.test"].map(|name| {

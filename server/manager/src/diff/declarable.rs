@@ -11,6 +11,15 @@ use super::impact::{NormalizedDocument, backends};
 use super::routes::{EndpointKey, Predecessor, predecessors, renamed, successors};
 use super::values::equal;
 
+/// The options of `tls` that can lock clients out.
+const TLS_DEMANDS: [&str; 6] = [
+    "min_version",
+    "max_version",
+    "cipher_suites",
+    "curve_preferences",
+    "enable_mtls",
+    "ca_certs",
+];
 const CORS: &str = "security/cors";
 /// A namespace, the finding when it begins to reject requests, and the one when it stops.
 const PROTECTIONS: [(&str, FindingKind, Option<FindingKind>); 7] = [
@@ -59,6 +68,13 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
     };
     for (kind, what) in differences(&old.root, &new.root) {
         add(None, kind, what);
+    }
+    let (old_tls, new_tls) = (&old.root["tls"], &new.root["tls"]);
+    for key in TLS_DEMANDS
+        .into_iter()
+        .filter(|it| !equal(&old_tls[it], &new_tls[it]))
+    {
+        add(None, ClientErrors, format!("changes `tls.{key}`"));
     }
     if section(&old.root, CORS).is_some() && section(&new.root, CORS).is_none() {
         let (method, path) = (Some("OPTIONS".into()), "/*".into());
@@ -244,5 +260,12 @@ mod tests {
             "client-errors:OPTIONS /*"
         );
         assert!(declarable(&without, &with).is_empty());
+    }
+
+    #[test]
+    fn other_demands_on_tls_clients_are_expected_to_lock_some_out() {
+        let (old, new) = (json!({"tls": {"min_version": "TLS12"}}), json!({"tls": {}}));
+        assert_eq!(declarable(&old, &new)[0].expect, "client-errors");
+        assert!(declarable(&new, &json!({"tls": {"keys": []}})).is_empty());
     }
 }

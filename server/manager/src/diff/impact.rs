@@ -7,15 +7,30 @@ use krakend_bundle::{KEY, for_each_file, has_reference};
 use krakend_document::shorten_namespaces;
 use krakend_domain::{Change, EndpointImpact, Impact};
 use krakend_gateway::{NO_ROUTE, as_krakend_reads};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::routes::{Predecessor, predecessors, renamed, successors};
 use super::values::equal;
 
 /// Keys that change no response.
 const COSMETIC: [&str; 5] = ["@", "$schema", "name", "telemetry/", "documentation/"];
-/// Keys that cannot make a rejection go away, other than that of a limit.
-const TUNING: [&str; 4] = ["timeout", "cache_ttl", "concurrent_calls", "qos/"];
+/// The namespaces with which the gateway itself can respond with 401 or 403. Anything else that ends such responses, like a
+/// forwarded header, has repaired a call to a backend.
+const ACCESS_CHECKS: [&str; 6] = [
+    "auth/",
+    "security/",
+    "validation/",
+    "modifier/lua",
+    "plugin/",
+    "router",
+];
+/// Those among them that only authenticate the gateway to a backend.
+const BACKEND_CREDENTIALS: [&str; 4] = [
+    "auth/client-credentials",
+    "auth/gcp",
+    "auth/aws-sigv4",
+    "auth/ntlm",
+];
 const LIMITS: &str = "qos/ratelimit";
 
 static NOTHING: Value = Value::Null;
@@ -75,7 +90,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     // A restart reads secrets, files and the binary anew.
     let is_unknown = change != Change::Version || old.is_preview || new.is_preview;
     let differs = |old: &Value, new: &Value| !equal(old, new) || depends_on_node(new);
-    let access_differs = |old, new| differs(&without(old, &TUNING), &without(new, &TUNING));
+    let access_differs = |old, new| differs(&access_checks(old), &access_checks(new));
     let limits_differ = |old, new| {
         let (old, new) = (limits(old), limits(new));
         // Another engine may lack a limit. It refills all quotas too, which hides that for those with a long period.
@@ -165,14 +180,30 @@ fn url_patterns(endpoint: &Value) -> Vec<String> {
     patterns.map(str::to_owned).collect()
 }
 
-/// The options of a level's rate limits, and of those of its backends.
-fn limits(level: &Value) -> Vec<Value> {
+/// The namespaces of a level and of its backends, with their options.
+fn sections(level: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let levels = std::iter::once(level).chain(backends(level));
-    let sections = levels
+    levels
         .filter_map(|it| it["extra_config"].as_object())
-        .flatten();
-    let limits = sections.filter(|(name, _)| name.starts_with(LIMITS));
+        .flatten()
+}
+
+fn limits(level: &Value) -> Vec<Value> {
+    let limits = sections(level).filter(|(name, _)| name.starts_with(LIMITS));
     limits.map(|(_, options)| options.clone()).collect()
+}
+
+fn access_checks(level: &Value) -> Value {
+    let checks = sections(level).filter(|(name, _)| {
+        ACCESS_CHECKS.iter().any(|it| name.starts_with(it))
+            && !BACKEND_CREDENTIALS.contains(&name.as_str())
+    });
+    let mut checks: Vec<_> = checks.collect();
+    checks.sort_by_key(|it| it.0);
+    let checks = checks
+        .into_iter()
+        .map(|(name, options)| json!([name, options]));
+    checks.chain([level["plugin"].clone()]).collect()
 }
 
 /// Whether it names a variable, a secret or a file, which a node reads anew with each version.
@@ -210,7 +241,6 @@ fn without(level: &Value, prefixes: &[&str]) -> Value {
 #[cfg(test)]
 mod tests {
     use krakend_domain::GatewayKind;
-    use serde_json::json;
 
     use super::*;
 
@@ -241,7 +271,17 @@ mod tests {
     #[test]
     fn each_edit_marks_only_what_it_can_affect() {
         type Edit = fn(&mut Value);
-        let edits: [(Edit, [bool; 3]); 7] = [
+        let edits: [(Edit, [bool; 3]); 9] = [
+            (
+                |it| it["endpoints"][0]["input_headers"] = json!(["Authorization"]),
+                [true, false, false],
+            ),
+            (
+                |it| {
+                    it["endpoints"][0]["backend"][0] = json!({"host": ["http://b"], "extra_config": {"auth/client-credentials": {}}})
+                },
+                [true, false, false],
+            ),
             (|it| it["name"] = json!("new"), [false; 3]),
             (
                 |it| it["extra_config"] = json!({"telemetry/logging": {}}),

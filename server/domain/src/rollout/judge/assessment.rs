@@ -169,6 +169,23 @@ impl Series {
         (self.peers_past.z_score(old) >= SUPPORTING_Z && lost >= excess / 4.0)
             || (old.all < MIN_BASELINE && had_them(self.peers_past))
             || had_them(self.latest_past)
+            || self.is_within_node_spread(whole)
+    }
+
+    /// Whether new nodes differ no more than the node that lent them its past did from the others. A client on that node is in both
+    /// baselines, and never reached the new ones.
+    fn is_within_node_spread(&self, whole: &Trial) -> bool {
+        let (lent, peers) = (self.past_total(), self.peers_past);
+        let increase = whole.new.part() - whole.baseline.part();
+        self.latest_past.all == 0
+            && peers.z_score(lent) >= INCIDENT_Z
+            && increase <= 2.0 * (peers.part() - lent.part())
+    }
+
+    /// Whether the old nodes do much worse than before the switch.
+    fn has_current_incident(&self) -> bool {
+        let (old, peers) = (self.old_total(), self.peers_past);
+        old.has_odds(4.0, peers) && old.z_score(peers) >= INCIDENT_Z
     }
 
     /// The switched nodes' share when they switched.
@@ -243,8 +260,11 @@ impl Series {
             Trial::new(&rest, past, threshold).is_some_and(|it| it.plain_z >= z)
         };
         let is_large = whole.new.part() >= whole.baseline.part() + GROSS_INCREASE;
-        let is_gross =
-            threshold.is_touched && threshold.starts_at_switch && began_with_switch && is_large;
+        let is_gross = threshold.is_touched
+            && threshold.starts_at_switch
+            && began_with_switch
+            && is_large
+            && !self.has_current_incident();
         let is_ongoing = is_high(&self.recent());
         // A short past limits the score for ever, however many requests fail.
         let is_blatant =

@@ -237,7 +237,9 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
         }
     }
     let found = pooled.assess(threshold, findings.context);
-    if let Some(found) = found.filter(|_| pooled_targets > 1) {
+    let found = found.filter(|_| pooled_targets > 1);
+    let locked_out = lockouts(targets).assess(threshold, findings.context);
+    for found in [found, locked_out].into_iter().flatten() {
         let of = Subject::AllEndpoints;
         let is_expected = case.accepts(FindingKind::ClientErrors, Some(&of));
         let (new, old) = (found.new, found.baseline);
@@ -247,6 +249,17 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
             is_expected,
         );
     }
+}
+
+/// The rejected handshakes and oversized heads among all requests. They belong to no endpoint, and ordinary 4xx would hide them.
+fn lockouts(targets: &[Target<'_>]) -> Series {
+    let mut all = Series::default();
+    for target in targets {
+        let can_lock_out = target.is_unrouted() && target.impact.is_changed;
+        let metric = of_statuses(|it| can_lock_out && matches!(it, 400 | 431));
+        all.add(&target.statistics.series(&metric));
+    }
+    all
 }
 
 /// A redirect loop, as from `ssl_redirect` behind a balancer that ends TLS, looks healthy otherwise.

@@ -206,3 +206,45 @@ fn requests_without_a_route_do_not_make_a_window_judged() {
     world.run(120, |_| stray.clone());
     assert!(world.rollout().waits_for_traffic());
 }
+
+#[test]
+fn a_client_on_the_node_that_lends_its_past_is_not_expected_on_a_new_canary() {
+    for (everywhere, phase) in [(0, Phase::Complete), (60, Phase::RolledBack)] {
+        let traffic = |at, version| {
+            let sticky = if at == 0 { 30 } else { 0 };
+            let rejected = if version == 1 { sticky + everywhere } else { 0 };
+            Traffic::of(&[("/orders", 200, 200), ("/orders", 401, rejected)])
+        };
+        let policy = Policy {
+            canary: Some("name:gw-0001".parse().expect("a canary")),
+            ..canary_of_one()
+        };
+        let mut world = World::new(1, Some(policy));
+        world.join(2);
+        world.run_each(180, traffic);
+        // In the zone of the first node.
+        world.join(1);
+        world.publish(2, How::default()).expect("published");
+        while world.rollout().is_under_way() {
+            world.run_each(10, traffic);
+        }
+        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    }
+}
+
+#[test]
+fn ordinary_4xx_do_not_hide_clients_that_are_locked_out() {
+    let usual = [("/orders", 200, 140), ("/orders", 404, 60)];
+    let locking = [
+        ("/orders", 200, 126),
+        ("/orders", 404, 54),
+        ("(no route)", 400, 20),
+    ];
+    for (options, phase) in [
+        (JudgeOptions::default(), Phase::RolledBack),
+        (expecting("client-errors"), Phase::Complete),
+    ] {
+        let traffic = [Traffic::of(&usual), Traffic::of(&locking)];
+        assert_eq!(outcome(Impact::default(), options, traffic), phase);
+    }
+}
