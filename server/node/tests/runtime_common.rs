@@ -365,3 +365,36 @@ async fn options_is_served_for_the_whole_server_and_counted_under_its_path_s_end
         running.runtime.shutdown(Duration::from_secs(2)).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_request_outlasts_the_drain_timeout_and_two_versions() {
+    for gateway in gateways() {
+        let backend = Backend::start().await;
+        let running = Running::start_with(gateway.clone(), |options| {
+            options.drain_timeout = Duration::ZERO;
+            options.krakend_stop_timeout = Duration::ZERO;
+        });
+        let running = running.await;
+        let apply = async |name| {
+            let document = backend.document_with(name, json!({"timeout": "1h"}));
+            running.runtime.apply(&document).await.expect("applied")
+        };
+        apply("v0").await;
+        let url = running.url("/held");
+        let held = tokio::spawn(async move { runtime_support::get(&client(), &url).await });
+        eventually("the request is in flight", async || {
+            backend.calls("/held") == 1
+        })
+        .await;
+        apply("v1").await;
+        apply("v2").await;
+        backend.release();
+        let (status, _) = held.await.expect("a task").expect("a response");
+        assert_eq!(
+            (status, backend.calls("/held")),
+            (StatusCode::OK, 1),
+            "{gateway:?}"
+        );
+        running.runtime.shutdown(Duration::from_secs(2)).await;
+    }
+}

@@ -65,7 +65,7 @@ pub struct RuntimeOptions {
     pub krakend_stop_timeout: Duration,
     /// How long a new KrakenD may take to answer its health check.
     pub krakend_health_timeout: Duration,
-    /// How long requests under the old configuration may run after a switch.
+    /// How long requests under the old configuration may run at least after a switch.
     pub drain_timeout: Duration,
     /// Of the public port.
     pub connection_limits: ConnectionLimits,

@@ -1,5 +1,6 @@
 //! Keeps the wanted configuration served: switches, drains, restarts.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -25,6 +26,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(11);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An overloaded gateway still responds to something in this time.
 const HUNG_AFTER_CHECKS: u32 = 8;
+/// With two, a rollback need not wait for the process before the bad version. Each further one would cost its memory.
+const MAX_DRAINING: usize = 2;
+/// The endpoints' timeouts end requests earlier, except for streams.
+const MAX_DRAIN_TIME: Duration = Duration::from_secs(3_600);
 
 /// See the module.
 pub(crate) struct Supervisor {
@@ -44,8 +49,25 @@ pub(crate) struct Supervisor {
 #[derive(Default)]
 struct Wanted {
     source: Option<Arc<Vec<u8>>>,
-    retiring: Option<JoinHandle<()>>,
+    /// The oldest first.
+    draining: VecDeque<DrainingGateway>,
     stopped: bool,
+}
+
+/// A replaced gateway that finishes its requests.
+struct DrainingGateway {
+    task: JoinHandle<()>,
+    /// Ends it as soon as it has had the drain timeout.
+    evict: CancellationToken,
+}
+
+impl DrainingGateway {
+    async fn evict(self) {
+        self.evict.cancel();
+        if let Err(error) = self.task.await {
+            tracing::error!(target: "gateway", %error, "retiring a gateway failed");
+        }
+    }
 }
 
 impl Supervisor {
@@ -117,9 +139,12 @@ impl Supervisor {
         document: &Document,
         ready: impl FnOnce() + Send,
     ) -> Result<Applied, ApplyError> {
-        // At most one gateway drains while two others run.
-        if let Some(retiring) = wanted.retiring.take() {
-            wait_for(retiring).await;
+        wanted.draining.retain(|it| !it.task.is_finished());
+        while wanted.draining.len() >= MAX_DRAINING
+            && let Some(oldest) = wanted.draining.pop_front()
+        {
+            tracing::info!(target: "gateway", "the new gateway waits for the oldest one to end");
+            oldest.evict().await;
         }
         let live = self.launch(&source, document).await?;
         let handed = match self.relays.hand_over(&live.listeners).await {
@@ -139,7 +164,9 @@ impl Supervisor {
         let old = self.install(Arc::clone(&live));
         self.relays.follow(&live).await;
         drop(handed);
-        wanted.retiring = old.map(|old| tokio::spawn(Arc::clone(self).retire(old)));
+        wanted
+            .draining
+            .extend(old.map(|old| self.start_draining(old)));
         Ok(Applied { rendered_digest })
     }
 
@@ -154,13 +181,7 @@ impl Supervisor {
             return;
         };
         self.shared.remove(&live);
-        let (retiring, earlier) = (Arc::clone(self).retire(live), wanted.retiring.take());
-        wanted.retiring = Some(tokio::spawn(async move {
-            retiring.await;
-            if let Some(earlier) = earlier {
-                wait_for(earlier).await;
-            }
-        }));
+        wanted.draining.push_back(self.start_draining(live));
     }
 
     /// Ends the serving gateway, after the front door has closed.
@@ -168,7 +189,7 @@ impl Supervisor {
         self.stopping.cancel();
         let mut wanted = self.wanted.lock().await;
         wanted.stopped = true;
-        let retiring = wanted.retiring.take();
+        let draining = std::mem::take(&mut wanted.draining);
         drop(wanted);
         if let Some(live) = self.shared.current() {
             // Connections that outlived the grace time are cut off now.
@@ -177,8 +198,8 @@ impl Supervisor {
             live.process.stop(self.stop_timeout).await;
             self.shared.remove(&live);
         }
-        if let Some(retiring) = retiring {
-            wait_for(retiring).await;
+        for gateway in draining {
+            gateway.evict().await;
         }
     }
 
@@ -202,15 +223,25 @@ impl Supervisor {
         old
     }
 
+    fn start_draining(self: &Arc<Self>, old: Arc<Live>) -> DrainingGateway {
+        let evict = CancellationToken::new();
+        let task = tokio::spawn(Arc::clone(self).retire(old, evict.clone()));
+        DrainingGateway { task, evict }
+    }
+
     /// Lets `old` finish its requests, reads its last counters, ends it.
-    async fn retire(self: Arc<Self>, old: Arc<Live>) {
+    async fn retire(self: Arc<Self>, old: Arc<Live>, evict: CancellationToken) {
         old.retire();
         tracing::info!(target: "gateway", pid = old.process.pid, "the old gateway drains");
-        if tokio::time::timeout(self.drain_timeout, old.drained())
-            .await
-            .is_err()
-        {
-            tracing::warn!(target: "gateway", pid = old.process.pid, "requests of the old configuration are cut off after the drain limit");
+        let limit = async {
+            tokio::time::sleep(self.drain_timeout).await;
+            let _ = tokio::time::timeout(MAX_DRAIN_TIME, evict.cancelled()).await;
+        };
+        tokio::select! {
+            () = old.drained() => {}
+            () = limit => {
+                tracing::warn!(target: "gateway", pid = old.process.pid, "requests of the old configuration are cut off after the drain limit");
+            }
         }
         old.collect_settled(&self.shared.statistics).await;
         old.process.stop(self.stop_timeout).await;
@@ -294,12 +325,6 @@ fn pause_after(failures: u32) -> Duration {
     match failures {
         0 => Duration::ZERO,
         n => LONGEST_PAUSE.min(FIRST_PAUSE * 2u32.pow((n - 1).min(10))),
-    }
-}
-
-async fn wait_for(task: JoinHandle<()>) {
-    if let Err(error) = task.await {
-        tracing::error!(target: "gateway", %error, "retiring a gateway failed");
     }
 }
 
