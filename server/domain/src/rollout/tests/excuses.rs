@@ -219,12 +219,16 @@ fn a_client_on_the_node_that_lends_its_past_is_not_expected_on_a_new_canary() {
             canary: Some("name:gw-0001".parse().expect("a canary")),
             ..canary_of_one()
         };
-        let mut world = World::new(1, Some(policy));
+        let mut world = World::new(1, None);
         world.join(2);
         world.run_each(180, traffic);
         // In the zone of the first node.
         world.join(1);
-        world.publish(2, How::default()).expect("published");
+        let how = How {
+            policy,
+            ..How::default()
+        };
+        world.publish(2, how).expect("published");
         while world.rollout().is_under_way() {
             world.run_each(10, traffic);
         }
