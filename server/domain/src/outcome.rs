@@ -167,7 +167,7 @@ pub enum Rejected {
         reason: String,
     },
     #[error(
-        "this content failed as v{version}: {reason}. Fix it, or allow it again with `{retry}`"
+        "this content failed as v{version}: {reason}{} Fix it, or allow it again with `{retry}`", if .reason.ends_with('?') { "" } else { "." }
     )]
     FailedContent {
         version: u64,

@@ -28,6 +28,8 @@ pub struct EndpointImpact {
     pub backends: Vec<String>,
     /// Those of them that it calls no more.
     pub former_backends: Vec<String>,
+    /// Those of them that it did not call before.
+    pub added_backends: Vec<String>,
     /// The path under which the other version serves the same requests, so that the judge compares like with like.
     pub also_counts_for: Option<String>,
 }
@@ -44,6 +46,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     has_cache: false,
     backends: Vec::new(),
     former_backends: Vec::new(),
+    added_backends: Vec::new(),
     also_counts_for: None,
 };
 

@@ -150,8 +150,18 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
             found.extend(looser.map(|it| (it, format!("gets a looser `{key}`, or none"))));
         }
     }
+    if passes_statuses_on(new) && !passes_statuses_on(old) {
+        found.push((ClientErrors, "passes its backend's statuses on".into()));
+    }
     found.sort_by_key(|it| it.0.name());
     found
+}
+
+/// Other endpoints respond with 500, or with a partial 200, to a backend's 4xx.
+fn passes_statuses_on(endpoint: &Value) -> bool {
+    let options = section(endpoint, "backend/http");
+    endpoint["output_encoding"] == "no-op"
+        || options.is_some_and(|it| it["return_error_code"] == true)
 }
 
 /// Of the level itself, or of its first backend that has one.
@@ -267,5 +277,22 @@ mod tests {
         let (old, new) = (json!({"tls": {"min_version": "TLS12"}}), json!({"tls": {}}));
         assert_eq!(declarable(&old, &new)[0].expect, "client-errors");
         assert!(declarable(&new, &json!({"tls": {"keys": []}})).is_empty());
+    }
+
+    #[test]
+    fn passing_statuses_on_is_expected_to_show_a_backend_s_4xx() {
+        let with_code = json!({"extra_config": {"backend/http": {"return_error_code": true}}});
+        let plain = json!({"endpoints": [{"endpoint": "/a"}]});
+        for passing in [
+            json!({"endpoint": "/a", "output_encoding": "no-op"}),
+            json!({"endpoint": "/a", "backend": [with_code]}),
+        ] {
+            let passing = json!({"endpoints": [passing]});
+            assert_eq!(
+                declarable(&plain, &passing)[0].expect,
+                "client-errors:GET /a"
+            );
+            assert!(declarable(&passing, &plain).is_empty());
+        }
     }
 }

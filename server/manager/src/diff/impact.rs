@@ -109,6 +109,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     let between = |before, after| {
         let [old_patterns, new_patterns] = [before, after].map(url_patterns);
         let former = old_patterns.iter().filter(|it| !new_patterns.contains(it));
+        let added = new_patterns.iter().filter(|it| !old_patterns.contains(it));
         EndpointImpact {
             is_changed: of_root.is_changed || differs(before, after),
             is_added: before.is_null(),
@@ -119,6 +120,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
                 || !equal(&before["backend"], &after["backend"]),
             has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
             former_backends: former.cloned().collect(),
+            added_backends: added.cloned().collect(),
             backends: [old_patterns, new_patterns].concat(),
             ..EndpointImpact::default()
         }
@@ -162,6 +164,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
         wider.access_changed |= change.access_changed;
         wider.limit_changed |= change.limit_changed;
         wider.former_backends.extend(change.former_backends);
+        wider.added_backends.extend(change.added_backends);
     }
     let unrouted = EndpointImpact {
         is_changed: impacts.values().any(|it| it.is_removed) || !equal(&old.root, &new.root),
@@ -363,5 +366,15 @@ mod tests {
         assert_eq!(of("/a/all").also_counts_for.as_deref(), Some("/a/{id}"));
         assert!(of("/a/all").is_removed && of("/a/{id}").access_changed);
         assert_eq!(of("/a/{id}").former_backends, ["/all"]);
+    }
+
+    #[test]
+    fn a_moved_backend_is_named_in_both_versions() {
+        let mut new = document();
+        new["endpoints"][0]["backend"][0]["url_pattern"] = json!("/v2/{id}");
+        let found = impact(&document(), &new, Change::Version).0;
+        let found = &found[&("/a/{id}".into(), "GET".into())];
+        assert_eq!(found.former_backends, ["/a/{id}"]);
+        assert_eq!(found.added_backends, ["/v2/{id}"]);
     }
 }

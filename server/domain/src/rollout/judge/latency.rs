@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::assessment::{Difference, MIN_BASELINE, Series, Threshold};
+use super::statistics::{Latencies, Metric, cache_misses, merged};
 use super::statuses::{failed_calls, server_errors};
-use super::target::{Latencies, Metric, Target, cache_misses, merged};
+use super::target::Target;
 use super::{Case, Findings};
 use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
 use crate::series::{Cells, Merged};

@@ -12,6 +12,7 @@ mod comparison;
 mod latency;
 mod processes;
 mod significance;
+mod statistics;
 mod statuses;
 mod target;
 mod volume;
@@ -22,8 +23,9 @@ use crate::series::Kind;
 use crate::{ClusterState, Millis};
 use assessment::{Certainty, Context, MIN_BASELINE};
 pub use comparison::{ComparedEndpoint, Comparison, ComparisonDetails, Figures, Note};
-pub(super) use target::total_requests;
-use target::{Statistics, Target};
+use statistics::Statistics;
+pub(super) use statistics::total_requests;
+use target::Target;
 
 /// Of the endpoints whose figures are stored with the rollout, and of its notes.
 const MAX_STORED_ENDPOINTS: usize = 5;
@@ -208,7 +210,7 @@ fn find(
     let mut of_nodes = vec![processes::crashes(case)];
     if is_same_engine {
         // An endpoint with several backends responds with 200 although one of them fails.
-        backends.retain(|it| !it.is_shared || volume::has_more_failures(it, totals));
+        backends.retain(|it| !volume::has_usual_failures(it, totals));
         let all = Subject::AllBackends;
         statuses::errors(case, &backends, &statuses::failed_calls, all, &mut findings);
         of_nodes.push(processes::memory(case));

@@ -1,7 +1,8 @@
 //! Findings about status codes: more 5xx, more 4xx, redirects, and rejections that are gone.
 
 use super::assessment::{Certainty, MIN_BASELINE, Series, Threshold};
-use super::target::{Metric, MissFailures, Target, count, is_rejection};
+use super::statistics::{Metric, MissFailures, count, is_rejection};
+use super::target::Target;
 use super::{Case, Findings, Note};
 use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
 use crate::series::Cells;
@@ -291,7 +292,7 @@ pub(super) fn redirects(case: &Case<'_>, targets: &[Target<'_>], findings: &mut 
         .iter()
         .filter(|it| it.impact.is_changed && !it.impact.is_added)
     {
-        let series = target.statistics.series(&redirected);
+        let series = target.failures(&redirected);
         let is_expected = target.is_expected(case, FindingKind::Redirects);
         test(target.subject.clone(), &series, is_expected);
         if !is_expected {
@@ -363,7 +364,7 @@ pub(super) fn removed_in_use(case: &Case<'_>, targets: &[Target<'_>]) -> Option<
 pub(super) fn outage(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason> {
     let mut pooled = Series::default();
     for target in targets {
-        let series = target.statistics.series(&server_errors);
+        let series = target.failures(&server_errors);
         // Its long healthy past would make an outage that began before the rollout look new.
         let was_down = series.rose_before_switch() && failed_alike(&series).is_some();
         if !was_down && !target.is_expected(case, FindingKind::Errors) {

@@ -1,34 +1,16 @@
-//! Sorts the statistics of a window and its past by endpoint and by backend, and reads shares from them.
+//! The endpoints and backends that are judged, each with the effects that the change can have on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::assessment::{Pair, Series};
-use super::{Case, Figures};
+use super::Case;
+use super::assessment::{MIN_BASELINE, Series};
+use super::statistics::{Metric, Statistics, count, is_rejection};
 use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
 use crate::rollout::{EndpointImpact, FindingKind, Reason, Share, Subject};
-use crate::series::{Cells, Kind, Merged, NO_ROUTE, Packed};
+use crate::series::{Cells, Kind, NO_ROUTE};
 
-/// In a cache that is of any use, the request at this quantile is a hit.
-const HIT_QUANTILE: f64 = 0.25;
-
-/// The two sides of an interval. A backend has a series for each of its hosts.
-#[derive(Clone, Default)]
-struct Sides<'a> {
-    old: Vec<Cells<'a>>,
-    new: Vec<Cells<'a>>,
-}
-
-/// The statistics of one endpoint, one backend, or all requests.
-#[derive(Clone, Default)]
-pub(super) struct Statistics<'a> {
-    all: Vec<Sides<'a>>,
-    warm: Vec<Sides<'a>>,
-    past: Vec<Vec<Cells<'a>>>,
-    fleet_past: Vec<Cells<'a>>,
-    switched_past: Vec<Cells<'a>>,
-    day: Vec<Cells<'a>>,
-    spans_versions: bool,
-}
+/// From this increase of the rejected share on, the admitted requests are no longer those of the baselines.
+const MORE_REJECTIONS: f64 = 0.1;
 
 /// An endpoint or a backend that is judged.
 pub(super) struct Target<'a> {
@@ -41,187 +23,18 @@ pub(super) struct Target<'a> {
     retired: Vec<String>,
     /// Whether it is a backend of several endpoints.
     pub is_shared: bool,
+    /// For a backend that takes over calls from others.
+    pub moved_calls: Option<MovedCalls<'a>>,
+    /// Whether it is an endpoint whose changed checks or limits reject clearly more requests.
+    rejects_more: bool,
 }
 
-/// Reads one share from a series.
-pub(super) type Metric<'m> = &'m dyn Fn(&Cells<'_>) -> Share;
-
-/// Whole latency distributions.
-pub(super) struct Latencies {
-    pub new: Merged,
-    pub old: Merged,
-    pub past: Merged,
-}
-
-/// Failures out of cache misses.
-pub(super) struct MissFailures {
-    pub baseline: Share,
-    pub new: Share,
-}
-
-impl<'a> Statistics<'a> {
-    /// By path and method, or by URL pattern alone for backends, whose hosts may be what has changed.
-    pub fn collect(case: &Case<'a>, kind: Kind) -> BTreeMap<(&'a str, &'a str), Self> {
-        let empty = Self {
-            all: vec![Sides::default(); case.intervals.len()],
-            warm: vec![Sides::default(); case.intervals.len()],
-            past: vec![Vec::new(); case.history.minutes.len()],
-            spans_versions: case.history.spans_versions,
-            ..Self::default()
-        };
-        let aliases = case.impact.aliases();
-        let mut found = BTreeMap::new();
-        let mut add =
-            |window: &'a Packed, slot: &dyn for<'s> Fn(&'s mut Self) -> &'s mut Vec<Cells<'a>>| {
-                for cells in window.series().filter(|it| it.kind == kind) {
-                    let first = if kind == Kind::Backend {
-                        ""
-                    } else {
-                        cells.first
-                    };
-                    let alias = aliases.get(&(first, cells.second));
-                    for &first in [&first].into_iter().chain(alias) {
-                        let statistics = found.entry((first, cells.second));
-                        slot(statistics.or_insert_with(|| empty.clone())).push(cells);
-                    }
-                }
-            };
-        for (at, interval) in case.intervals.iter().enumerate() {
-            add(&interval.old.all, &|it| &mut it.all[at].old);
-            add(&interval.new.all, &|it| &mut it.all[at].new);
-            add(&interval.old.warm, &|it| &mut it.warm[at].old);
-            add(&interval.new.warm, &|it| &mut it.warm[at].new);
-        }
-        for (at, minute) in case.history.minutes.iter().enumerate() {
-            add(minute, &|it| &mut it.past[at]);
-        }
-        add(&case.history.fleet, &|it| &mut it.fleet_past);
-        add(&case.history.switched, &|it| &mut it.switched_past);
-        if let Some(day) = &case.history.day {
-            add(day, &|it| &mut it.day);
-        }
-        found
-    }
-
-    /// Adds the baselines of a backend that this one replaces.
-    fn inherit(&mut self, former: &Self) {
-        for (own, former) in self.all.iter_mut().zip(&former.all) {
-            own.old.extend_from_slice(&former.old);
-        }
-        for (own, former) in self.past.iter_mut().zip(&former.past) {
-            own.extend_from_slice(former);
-        }
-        self.fleet_past.extend_from_slice(&former.fleet_past);
-        self.switched_past.extend_from_slice(&former.switched_past);
-        self.day.extend_from_slice(&former.day);
-    }
-
-    /// For an endpoint that the other version lacks. Nodes that once had it count its 404s under its name, which is no baseline.
-    fn without_baselines(mut self) -> Self {
-        let intervals = self.all.iter_mut().chain(&mut self.warm);
-        intervals.for_each(|it| it.old.clear());
-        Self {
-            all: self.all,
-            warm: self.warm,
-            ..Self::default()
-        }
-    }
-
-    fn has_baseline(&self) -> bool {
-        self.all.iter().any(|it| !it.old.is_empty()) || self.past.iter().any(|it| !it.is_empty())
-    }
-
-    pub fn series(&self, metric: Metric<'_>) -> Series {
-        self.series_of(&self.all, metric)
-    }
-
-    /// Without the warm-up.
-    pub fn warm_series(&self, metric: Metric<'_>) -> Series {
-        self.series_of(&self.warm, metric)
-    }
-
-    fn series_of(&self, intervals: &[Sides<'_>], metric: Metric<'_>) -> Series {
-        let share = |cells: &[Cells<'_>]| cells.iter().map(metric).sum::<Share>();
-        let pair = |it: &Sides<'_>| Pair {
-            old: share(&it.old),
-            new: share(&it.new),
-        };
-        let series = Series {
-            intervals: intervals.iter().map(pair).collect(),
-            past: self.past.iter().map(|it| share(it)).collect(),
-            latest_past: share(&self.switched_past),
-            peers_past: share(&self.fleet_past) - share(&self.switched_past),
-            is_exception: self.spans_versions,
-        };
-        // A share that all nodes had may be that of an earlier version.
-        if self.spans_versions && !series.was_above_peers() {
-            let intervals = series.intervals;
-            return Series {
-                intervals,
-                ..Series::default()
-            };
-        }
-        series
-    }
-
-    pub fn of_day(&self, metric: Metric<'_>) -> Share {
-        self.day.iter().map(metric).sum()
-    }
-
-    /// Without the warm-up.
-    pub fn latencies(&self) -> Latencies {
-        Latencies {
-            new: merged(self.warm.iter().flat_map(|it| &it.new)),
-            old: merged(self.warm.iter().flat_map(|it| &it.old)),
-            past: merged(self.past.iter().flatten()),
-        }
-    }
-
-    /// The failures among the requests that missed a cache, which are told from hits by their latency.
-    pub fn failures_of_misses(&self, metric: Metric<'_>) -> MissFailures {
-        let old = self.all.iter().flat_map(|it| &it.old);
-        let baselines: Vec<_> = old.chain(self.past.iter().flatten()).collect();
-        let hit_ms = merged(baselines.iter().copied()).quantile(HIT_QUANTILE);
-        let among_misses = |cells: &[&Cells<'_>]| {
-            let share: Share = cells.iter().map(|it| metric(it)).sum();
-            let misses =
-                hit_ms.map_or(0, |it| slower_than_hits(&merged(cells.iter().copied()), it));
-            Share {
-                some: share.some,
-                all: misses.max(share.some),
-            }
-        };
-        let new: Vec<_> = self.all.iter().flat_map(|it| &it.new).collect();
-        MissFailures {
-            baseline: among_misses(&baselines),
-            new: among_misses(&new),
-        }
-    }
-
-    /// The switched nodes' cache misses out of their requests, without the warm-up.
-    pub fn warm_misses(&self) -> Share {
-        let Latencies { new, mut old, past } = self.latencies();
-        old.merge(&past);
-        Share {
-            some: slower_than_hits(&new, old.quantile(HIT_QUANTILE).unwrap_or(0.0)),
-            all: new.measured(),
-        }
-    }
-
-    pub fn new_requests(&self) -> u64 {
-        let cells = self.all.iter().flat_map(|it| &it.new);
-        cells.map(|it| count(it, |_| true)).sum()
-    }
-
-    /// Of the switched nodes, the old ones, and the past.
-    pub fn figures(&self) -> [Figures; 3] {
-        let Latencies { new, old, past } = self.latencies();
-        [
-            figures(&merged(self.all.iter().flat_map(|it| &it.new)), &new),
-            figures(&merged(self.all.iter().flat_map(|it| &it.old)), &old),
-            figures(&past, &past),
-        ]
-    }
+/// The backends between which a change moves calls.
+pub(super) struct MovedCalls<'a> {
+    /// Of all of them together, where each call counts on both sides whichever backend gets it.
+    pub statistics: Statistics<'a>,
+    /// Whether calls that do not move are among them.
+    pub has_other_callers: bool,
 }
 
 impl<'a> Target<'a> {
@@ -246,6 +59,8 @@ impl<'a> Target<'a> {
                     method: method.into(),
                     path: path.into(),
                 },
+                rejects_more: (impact.access_changed || impact.limit_changed)
+                    && rejects_more(&statistics),
                 statistics: if impact.is_added {
                     statistics.without_baselines()
                 } else {
@@ -254,6 +69,7 @@ impl<'a> Target<'a> {
                 impact: impact.clone(),
                 endpoints: vec![(path, method)],
                 is_shared: false,
+                moved_calls: None,
                 retired: (retired
                     .iter()
                     .filter(|it| it.wider == path && it.method == method))
@@ -276,6 +92,17 @@ impl<'a> Target<'a> {
             let endpoints = callers.get(&backend_key(pattern));
             let endpoints = endpoints.cloned().unwrap_or_default();
             let impacts = || endpoints.iter().map(|it| case.impact.of(it.0, it.1));
+            let moved = moved_backends(pattern, impacts());
+            let moved_calls = (!moved.is_empty()).then(|| {
+                let mut statistics = statistics.clone();
+                let others = moved.iter().filter_map(|it| by_key.get(it));
+                others.for_each(|it| statistics.merge(it));
+                let mut callers = moved.iter().filter_map(|it| callers.get(it));
+                MovedCalls {
+                    statistics,
+                    has_other_callers: callers.any(|it| is_shared(it)),
+                }
+            });
             let mut statistics = statistics.clone();
             if !statistics.has_baseline() || impacts().any(|it| it.is_shadowed) {
                 let former = impacts().flat_map(|it| &it.former_backends);
@@ -302,7 +129,9 @@ impl<'a> Target<'a> {
                 .filter(|it| *it != backend_key(pattern));
             Self {
                 retired: retired.collect(),
-                is_shared: endpoints.iter().any(|it| *it != endpoints[0]),
+                is_shared: is_shared(&endpoints),
+                moved_calls,
+                rejects_more: false,
                 subject: Subject::Backend(pattern.into()),
                 statistics,
                 impact,
@@ -314,21 +143,26 @@ impl<'a> Target<'a> {
         judged.collect()
     }
 
-    /// A share of failures. The requests for an endpoint whose removal is declared are meant to fail, and the switched nodes
-    /// count them under the wider route that gets them. So they count as failures in its baselines too.
+    /// A share of failures.
+    ///
+    /// The requests for an endpoint whose removal is declared are meant to fail, and the switched nodes count them under the wider
+    /// route that gets them. So they count as failures in its baselines too.
+    ///
+    /// Requests that a new check or limit rejects may all have succeeded before. Failures then count out of all requests.
     pub fn failures(&self, metric: Metric<'_>) -> Series {
         self.statistics.series(&|cells| {
-            let share = metric(cells);
+            let mut share = metric(cells);
             let is_retired = |name: &String| match cells.kind {
                 Kind::Backend => *name == backend_key(cells.second),
                 _ => name == cells.first,
             };
-            let some = if self.retired.iter().any(is_retired) {
-                share.all
-            } else {
-                share.some
-            };
-            Share { some, ..share }
+            if self.retired.iter().any(is_retired) {
+                share.some = share.all;
+            }
+            if self.rejects_more {
+                share.all = count(cells, |_| true);
+            }
+            share
         })
     }
 
@@ -374,6 +208,34 @@ impl<'a> Target<'a> {
     }
 }
 
+fn rejects_more(statistics: &Statistics<'_>) -> bool {
+    let series = statistics.series(&|cells: &Cells<'_>| Share {
+        some: count(cells, is_rejection),
+        all: count(cells, |_| true),
+    });
+    let baselines = [series.old_total(), series.past_total()].into_iter();
+    let mut baselines = baselines.filter(|it| it.all >= MIN_BASELINE);
+    baselines.any(|it| series.new_total().part() >= it.part() + MORE_REJECTIONS)
+}
+
+fn is_shared(callers: &[(&str, &str)]) -> bool {
+    callers.iter().any(|it| *it != callers[0])
+}
+
+/// The keys of the other backends that its callers give up or take on, where they take on this one in place of any.
+fn moved_backends<'i>(
+    pattern: &str,
+    callers: impl Iterator<Item = &'i EndpointImpact>,
+) -> BTreeSet<String> {
+    let key = backend_key(pattern);
+    let movers = callers.filter(|it| {
+        !it.former_backends.is_empty() && it.added_backends.iter().any(|it| backend_key(it) == key)
+    });
+    let moved = movers.flat_map(|it| it.former_backends.iter().chain(&it.added_backends));
+    let moved = moved.map(|it| backend_key(it));
+    moved.filter(|it| *it != key).collect()
+}
+
 /// An endpoint whose removal is declared, and the route that was there before and now gets its requests.
 struct RetiredEndpoint<'a> {
     path: &'a str,
@@ -410,47 +272,4 @@ fn most_changed<'a>(
     let highest = callers.iter().map(rank).max();
     callers.retain(|it| Some(rank(it)) == highest);
     callers
-}
-
-/// The responses whose status is wanted.
-pub(super) fn count(cells: &Cells<'_>, is_wanted: impl Fn(u64) -> bool) -> u64 {
-    let statuses = cells
-        .counters()
-        .filter(|it| it.0 < 1_000 && is_wanted(it.0));
-    statuses.map(|it| it.1).sum()
-}
-
-pub(super) fn is_rejection(status: u64) -> bool {
-    matches!(status, 401 | 403 | 429)
-}
-
-pub(in crate::rollout) fn total_requests(window: &Packed) -> u64 {
-    let totals = window.series().take_while(|it| it.kind == Kind::Total);
-    totals.map(|it| count(&it, |_| true)).sum()
-}
-
-pub(super) fn merged<'c, 'a: 'c>(series: impl IntoIterator<Item = &'c Cells<'a>>) -> Merged {
-    let mut sum = Merged::default();
-    series.into_iter().for_each(|it| sum.add(it));
-    sum
-}
-
-/// The requests that took several times as long as the fast ones.
-pub(super) fn cache_misses(latencies: &Merged) -> u64 {
-    slower_than_hits(latencies, latencies.quantile(HIT_QUANTILE).unwrap_or(0.0))
-}
-
-fn slower_than_hits(latencies: &Merged, hit_ms: f64) -> u64 {
-    latencies.measured() - latencies.cumulative(&[3.0 * hit_ms])[0]
-}
-
-fn figures(all: &Merged, warm: &Merged) -> Figures {
-    let rejections = all.statuses().filter(|it| is_rejection(it.0));
-    Figures {
-        requests: all.requests(),
-        errors: all.class(5),
-        client_errors: all.class(4),
-        rejections: rejections.map(|it| it.1).sum(),
-        p99_us: warm.quantile(0.99).map(|ms| (ms * 1_000.0) as u64),
-    }
 }

@@ -1,13 +1,18 @@
 //! Compares counts with all requests of the same nodes, where a share within one endpoint or backend would mislead.
 
 use super::assessment::{MIN_BASELINE, Series};
+use super::statistics::{Metric, Statistics, count};
 use super::statuses::failed_calls;
-use super::target::{Metric, Statistics, Target, count};
+use super::target::Target;
 use crate::rollout::Share;
 use crate::series::Cells;
 
-/// The score from which a shared backend has more failures.
+/// The score from which a backend has more failures.
 const MORE_FAILURES_Z: f64 = 2.5;
+/// With less than this part of its usual calls, a backend gets other calls than in its baselines.
+const FEWER_CALLS_PART: f64 = 0.75;
+/// A backend with this share of failed calls is broken.
+const BROKEN_SHARE: f64 = 0.9;
 /// An endpoint is starved with less than this part of the responses that it should have, if those are at least so many.
 const STARVED_PART: f64 = 0.25;
 const MIN_EXPECTED_RESPONSES: f64 = 20.0;
@@ -23,13 +28,13 @@ fn responses(cells: &Cells<'_>) -> Share {
     Share { some: all, all }
 }
 
-fn rates(target: &Target<'_>, metric: Metric<'_>, totals: &Statistics<'_>) -> Rates {
+fn rates(statistics: &Statistics<'_>, metric: Metric<'_>, totals: &Statistics<'_>) -> Rates {
     // Without `some`, which would decide whether the past is used.
     let requests = totals.series(&|cells| Share {
         some: 0,
         ..responses(cells)
     });
-    let counted = target.statistics.series(metric);
+    let counted = statistics.series(metric);
     let rate = |part: fn(&Series) -> Share| {
         let all = part(&requests).all;
         Share {
@@ -44,12 +49,35 @@ fn rates(target: &Target<'_>, metric: Metric<'_>, totals: &Statistics<'_>) -> Ra
     }
 }
 
-/// When one caller of a shared backend stops calling it, the other callers' usual failures become a larger share.
-pub(super) fn has_more_failures(backend: &Target<'_>, totals: &Statistics<'_>) -> bool {
+/// Whether a backend gets other calls than before, and they fail no more often for each request to the gateway. Its usual failures,
+/// such as 404, then are a larger share only because healthy calls have gone, or because they have come from another backend.
+pub(super) fn has_usual_failures(backend: &Target<'_>, totals: &Statistics<'_>) -> bool {
+    let Some(moved) = &backend.moved_calls else {
+        let has_other_calls = backend.is_shared || has_fewer_calls(backend, totals);
+        return has_other_calls && !has_more_failures(&backend.statistics, totals);
+    };
+    // The failures of a busy caller would hide those of a rare one.
+    let failures = backend.statistics.series(&failed_calls).new_total();
+    let may_be_hidden = moved.has_other_callers && failures.part() >= BROKEN_SHARE;
+    !may_be_hidden && !has_more_failures(&moved.statistics, totals)
+}
+
+fn has_more_failures(backend: &Statistics<'_>, totals: &Statistics<'_>) -> bool {
     let Rates { new, baselines } = rates(backend, &failed_calls, totals);
     let pooled: Share = baselines.iter().copied().sum();
     let exceeds_each = baselines.iter().all(|it| new.part() > it.part());
     baselines.is_empty() || (exceeds_each && new.z_score(pooled) >= MORE_FAILURES_Z)
+}
+
+/// As behind a new token check, limit or cache.
+fn has_fewer_calls(backend: &Target<'_>, totals: &Statistics<'_>) -> bool {
+    let calls = |cells: &Cells<'_>| {
+        let all = failed_calls(cells).all;
+        Share { some: all, all }
+    };
+    let Rates { new, baselines } = rates(&backend.statistics, &calls, totals);
+    let usual = baselines.into_iter().map(Share::part).reduce(f64::min);
+    backend.impact.is_changed && usual.is_some_and(|it| new.part() < FEWER_CALLS_PART * it)
 }
 
 /// A request is counted when it ends. So a changed endpoint that hangs shows only as missing responses, until its timeout.
@@ -57,7 +85,7 @@ pub(super) fn is_starved(endpoint: &Target<'_>, totals: &Statistics<'_>) -> bool
     if !endpoint.impact.is_changed || endpoint.impact.is_removed {
         return false;
     }
-    let Rates { new, baselines } = rates(endpoint, &responses, totals);
+    let Rates { new, baselines } = rates(&endpoint.statistics, &responses, totals);
     let usual = baselines.into_iter().map(Share::part).reduce(f64::min);
     let expected = usual.unwrap_or(0.0) * new.all as f64;
     expected >= MIN_EXPECTED_RESPONSES && (new.some as f64) < STARVED_PART * expected

@@ -252,3 +252,92 @@ fn ordinary_4xx_do_not_hide_clients_that_are_locked_out() {
         assert_eq!(outcome(Impact::default(), options, traffic), phase);
     }
 }
+
+/// `/orders` changes its backends, and `/users` keeps calling `/stock`.
+fn moving(former: &[&str], added: &[&str]) -> Impact {
+    let owned = |patterns: &[&str]| patterns.iter().map(|it| (*it).to_owned()).collect();
+    let orders = EndpointImpact {
+        is_changed: true,
+        backends_changed: true,
+        backends: owned(&[former, added].concat()),
+        former_backends: owned(former),
+        added_backends: owned(added),
+        ..EndpointImpact::default()
+    };
+    let mut impact = sharing_a_backend([UNCHANGED, UNCHANGED]);
+    impact.0.insert(("/orders".into(), "GET".into()), orders);
+    impact
+}
+
+/// The calls and errors of `/stock`, and those of other backends.
+fn calling(stock: (u64, u64), others: &[(&'static str, u64, u64)]) -> Traffic {
+    Traffic {
+        backend_calls: Some(stock.0),
+        backend_errors: stock.1,
+        other_backends: others.to_vec(),
+        ..Traffic::good()
+    }
+}
+
+#[test]
+fn backends_that_move_together_may_keep_their_usual_failures() {
+    for (errors, phase) in [(0, Phase::Complete), (60, Phase::RolledBack)] {
+        let before = calling((100, 0), &[("/v1/a", 200, 0), ("/v1/b", 200, 60)]);
+        let after = calling((100, 0), &[("/v2/a", 200, errors), ("/v2/b", 200, 60)]);
+        let impact = moving(&["/v1/a", "/v1/b"], &["/v2/a", "/v2/b"]);
+        let found = outcome(impact, JudgeOptions::default(), [before, after]);
+        assert_eq!(found, phase, "{errors}");
+    }
+}
+
+#[test]
+fn an_endpoint_takes_its_usual_failures_from_and_to_a_shared_backend() {
+    for (errors, phase) in [(20, Phase::Complete), (50, Phase::RolledBack)] {
+        let together = |errors| calling((300, errors), &[]);
+        let apart = |errors| calling((240, 0), &[("/own", 60, errors)]);
+        for (impact, traffic) in [
+            (
+                moving(&["/stock"], &["/own"]),
+                [together(20), apart(errors)],
+            ),
+            (
+                moving(&["/own"], &["/stock"]),
+                [apart(20), together(errors)],
+            ),
+        ] {
+            let found = outcome(impact, JudgeOptions::default(), traffic);
+            assert_eq!(found, phase, "{errors}");
+        }
+    }
+}
+
+#[test]
+fn a_busy_caller_s_failures_do_not_hide_a_mistyped_backend() {
+    let before = calling((300, 100), &[]);
+    let after = calling((297, 99), &[("/stokc", 3, 3)]);
+    let impact = moving(&["/stock"], &["/stokc"]);
+    let found = outcome(impact, JudgeOptions::default(), [before, after]);
+    assert_eq!(found, Phase::RolledBack);
+}
+
+#[test]
+fn a_new_token_check_may_reject_only_requests_that_used_to_succeed() {
+    for status in [302, 500] {
+        for (failures, phase) in [(12, Phase::Complete), (60, Phase::RolledBack)] {
+            let traffic =
+                [(0, 12), (170 - failures, failures)].map(|(rejected, failures)| Traffic {
+                    backend_calls: Some(200 - rejected),
+                    backend_errors: if status == 500 { failures } else { 0 },
+                    ..Traffic::of(&[
+                        ("/orders", 401, rejected),
+                        ("/orders", status, failures),
+                        ("/orders", 200, 200 - rejected - failures),
+                    ])
+                });
+            let mut impact = sharing_a_backend([CHANGED, UNCHANGED]);
+            impact.0.retain(|key, _| key.0 == "/orders");
+            let found = outcome(impact, expecting("client-errors:/orders"), traffic);
+            assert_eq!(found, phase, "{failures} times {status}");
+        }
+    }
+}

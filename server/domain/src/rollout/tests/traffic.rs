@@ -11,6 +11,8 @@ pub struct Traffic {
     /// `None` for one for each request.
     pub backend_calls: Option<u64>,
     pub backend_errors: u64,
+    /// URL pattern, calls and errors.
+    pub other_backends: Vec<(&'static str, u64, u64)>,
     pub memory_mib: u64,
     pub restarts: u32,
 }
@@ -30,6 +32,7 @@ impl Traffic {
             backend: "/stock",
             backend_calls: None,
             backend_errors: 0,
+            other_backends: Vec::new(),
             memory_mib: 60,
             restarts: 0,
         }
@@ -46,19 +49,23 @@ impl Traffic {
                 latency,
             }
         });
+        let calls = (self.backend_calls).unwrap_or(self.answers.iter().map(|it| it.2).sum());
+        let backends = [(self.backend, calls, self.backend_errors)];
+        let backends = backends.iter().chain(&self.other_backends);
+        let backends = backends.map(|&(pattern, calls, errors)| BackendSample {
+            host: "http://stock".into(),
+            url_pattern: pattern.into(),
+            calls,
+            errors,
+            timeouts: 0,
+            latency: Sketch::default(),
+        });
         Sample {
             seq: start_ms / SAMPLE_MS,
             start_ms,
             end_ms: start_ms + SAMPLE_MS,
             endpoints: endpoints.collect(),
-            backends: vec![BackendSample {
-                host: "http://stock".into(),
-                url_pattern: self.backend.into(),
-                calls: (self.backend_calls).unwrap_or(self.answers.iter().map(|it| it.2).sum()),
-                errors: self.backend_errors,
-                timeouts: 0,
-                latency: Sketch::default(),
-            }],
+            backends: backends.collect(),
             connections: 1,
             memory_bytes: self.memory_mib << 20,
             cpu_ms: 1,

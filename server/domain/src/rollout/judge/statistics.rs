@@ -1,0 +1,262 @@
+//! Sorts the statistics of a window and its past by endpoint and by backend, and reads shares from them.
+
+use std::collections::BTreeMap;
+
+use super::assessment::{Pair, Series};
+use super::{Case, Figures};
+use crate::rollout::Share;
+use crate::series::{Cells, Kind, Merged, Packed};
+
+/// In a cache that is of any use, the request at this quantile is a hit.
+const HIT_QUANTILE: f64 = 0.25;
+
+/// The two sides of an interval. A backend has a series for each of its hosts.
+#[derive(Clone, Default)]
+struct Sides<'a> {
+    old: Vec<Cells<'a>>,
+    new: Vec<Cells<'a>>,
+}
+
+/// The statistics of one endpoint, one backend, or all requests.
+#[derive(Clone, Default)]
+pub(super) struct Statistics<'a> {
+    all: Vec<Sides<'a>>,
+    warm: Vec<Sides<'a>>,
+    past: Vec<Vec<Cells<'a>>>,
+    fleet_past: Vec<Cells<'a>>,
+    switched_past: Vec<Cells<'a>>,
+    day: Vec<Cells<'a>>,
+    spans_versions: bool,
+}
+
+/// Reads one share from a series.
+pub(super) type Metric<'m> = &'m dyn Fn(&Cells<'_>) -> Share;
+
+/// Whole latency distributions.
+pub(super) struct Latencies {
+    pub new: Merged,
+    pub old: Merged,
+    pub past: Merged,
+}
+
+/// Failures out of cache misses.
+pub(super) struct MissFailures {
+    pub baseline: Share,
+    pub new: Share,
+}
+
+impl<'a> Statistics<'a> {
+    /// By path and method, or by URL pattern alone for backends, whose hosts may be what has changed.
+    pub fn collect(case: &Case<'a>, kind: Kind) -> BTreeMap<(&'a str, &'a str), Self> {
+        let empty = Self {
+            all: vec![Sides::default(); case.intervals.len()],
+            warm: vec![Sides::default(); case.intervals.len()],
+            past: vec![Vec::new(); case.history.minutes.len()],
+            spans_versions: case.history.spans_versions,
+            ..Self::default()
+        };
+        let aliases = case.impact.aliases();
+        let mut found = BTreeMap::new();
+        let mut add =
+            |window: &'a Packed, slot: &dyn for<'s> Fn(&'s mut Self) -> &'s mut Vec<Cells<'a>>| {
+                for cells in window.series().filter(|it| it.kind == kind) {
+                    let first = if kind == Kind::Backend {
+                        ""
+                    } else {
+                        cells.first
+                    };
+                    let alias = aliases.get(&(first, cells.second));
+                    for &first in [&first].into_iter().chain(alias) {
+                        let statistics = found.entry((first, cells.second));
+                        slot(statistics.or_insert_with(|| empty.clone())).push(cells);
+                    }
+                }
+            };
+        for (at, interval) in case.intervals.iter().enumerate() {
+            add(&interval.old.all, &|it| &mut it.all[at].old);
+            add(&interval.new.all, &|it| &mut it.all[at].new);
+            add(&interval.old.warm, &|it| &mut it.warm[at].old);
+            add(&interval.new.warm, &|it| &mut it.warm[at].new);
+        }
+        for (at, minute) in case.history.minutes.iter().enumerate() {
+            add(minute, &|it| &mut it.past[at]);
+        }
+        add(&case.history.fleet, &|it| &mut it.fleet_past);
+        add(&case.history.switched, &|it| &mut it.switched_past);
+        if let Some(day) = &case.history.day {
+            add(day, &|it| &mut it.day);
+        }
+        found
+    }
+
+    /// Adds the baselines of a backend that this one replaces.
+    pub fn inherit(&mut self, former: &Self) {
+        for (own, former) in self.all.iter_mut().zip(&former.all) {
+            own.old.extend_from_slice(&former.old);
+        }
+        for (own, former) in self.past.iter_mut().zip(&former.past) {
+            own.extend_from_slice(former);
+        }
+        self.fleet_past.extend_from_slice(&former.fleet_past);
+        self.switched_past.extend_from_slice(&former.switched_past);
+        self.day.extend_from_slice(&former.day);
+    }
+
+    /// Adds another backend's calls on both sides.
+    pub fn merge(&mut self, other: &Self) {
+        self.inherit(other);
+        for (own, other) in self.all.iter_mut().zip(&other.all) {
+            own.new.extend_from_slice(&other.new);
+        }
+    }
+
+    /// For an endpoint that the other version lacks. Nodes that once had it count its 404s under its name, which is no baseline.
+    pub fn without_baselines(mut self) -> Self {
+        let intervals = self.all.iter_mut().chain(&mut self.warm);
+        intervals.for_each(|it| it.old.clear());
+        Self {
+            all: self.all,
+            warm: self.warm,
+            ..Self::default()
+        }
+    }
+
+    pub fn has_baseline(&self) -> bool {
+        self.all.iter().any(|it| !it.old.is_empty()) || self.past.iter().any(|it| !it.is_empty())
+    }
+
+    pub fn series(&self, metric: Metric<'_>) -> Series {
+        self.series_of(&self.all, metric)
+    }
+
+    /// Without the warm-up.
+    pub fn warm_series(&self, metric: Metric<'_>) -> Series {
+        self.series_of(&self.warm, metric)
+    }
+
+    fn series_of(&self, intervals: &[Sides<'_>], metric: Metric<'_>) -> Series {
+        let share = |cells: &[Cells<'_>]| cells.iter().map(metric).sum::<Share>();
+        let pair = |it: &Sides<'_>| Pair {
+            old: share(&it.old),
+            new: share(&it.new),
+        };
+        let series = Series {
+            intervals: intervals.iter().map(pair).collect(),
+            past: self.past.iter().map(|it| share(it)).collect(),
+            latest_past: share(&self.switched_past),
+            peers_past: share(&self.fleet_past) - share(&self.switched_past),
+            is_exception: self.spans_versions,
+        };
+        // A share that all nodes had may be that of an earlier version.
+        if self.spans_versions && !series.was_above_peers() {
+            let intervals = series.intervals;
+            return Series {
+                intervals,
+                ..Series::default()
+            };
+        }
+        series
+    }
+
+    pub fn of_day(&self, metric: Metric<'_>) -> Share {
+        self.day.iter().map(metric).sum()
+    }
+
+    /// Without the warm-up.
+    pub fn latencies(&self) -> Latencies {
+        Latencies {
+            new: merged(self.warm.iter().flat_map(|it| &it.new)),
+            old: merged(self.warm.iter().flat_map(|it| &it.old)),
+            past: merged(self.past.iter().flatten()),
+        }
+    }
+
+    /// The failures among the requests that missed a cache, which are told from hits by their latency.
+    pub fn failures_of_misses(&self, metric: Metric<'_>) -> MissFailures {
+        let old = self.all.iter().flat_map(|it| &it.old);
+        let baselines: Vec<_> = old.chain(self.past.iter().flatten()).collect();
+        let hit_ms = merged(baselines.iter().copied()).quantile(HIT_QUANTILE);
+        let among_misses = |cells: &[&Cells<'_>]| {
+            let share: Share = cells.iter().map(|it| metric(it)).sum();
+            let misses =
+                hit_ms.map_or(0, |it| slower_than_hits(&merged(cells.iter().copied()), it));
+            Share {
+                some: share.some,
+                all: misses.max(share.some),
+            }
+        };
+        let new: Vec<_> = self.all.iter().flat_map(|it| &it.new).collect();
+        MissFailures {
+            baseline: among_misses(&baselines),
+            new: among_misses(&new),
+        }
+    }
+
+    /// The switched nodes' cache misses out of their requests, without the warm-up.
+    pub fn warm_misses(&self) -> Share {
+        let Latencies { new, mut old, past } = self.latencies();
+        old.merge(&past);
+        Share {
+            some: slower_than_hits(&new, old.quantile(HIT_QUANTILE).unwrap_or(0.0)),
+            all: new.measured(),
+        }
+    }
+
+    pub fn new_requests(&self) -> u64 {
+        let cells = self.all.iter().flat_map(|it| &it.new);
+        cells.map(|it| count(it, |_| true)).sum()
+    }
+
+    /// Of the switched nodes, the old ones, and the past.
+    pub fn figures(&self) -> [Figures; 3] {
+        let Latencies { new, old, past } = self.latencies();
+        [
+            figures(&merged(self.all.iter().flat_map(|it| &it.new)), &new),
+            figures(&merged(self.all.iter().flat_map(|it| &it.old)), &old),
+            figures(&past, &past),
+        ]
+    }
+}
+
+/// The responses whose status is wanted.
+pub(super) fn count(cells: &Cells<'_>, is_wanted: impl Fn(u64) -> bool) -> u64 {
+    let statuses = cells
+        .counters()
+        .filter(|it| it.0 < 1_000 && is_wanted(it.0));
+    statuses.map(|it| it.1).sum()
+}
+
+pub(super) fn is_rejection(status: u64) -> bool {
+    matches!(status, 401 | 403 | 429)
+}
+
+pub(in crate::rollout) fn total_requests(window: &Packed) -> u64 {
+    let totals = window.series().take_while(|it| it.kind == Kind::Total);
+    totals.map(|it| count(&it, |_| true)).sum()
+}
+
+pub(super) fn merged<'c, 'a: 'c>(series: impl IntoIterator<Item = &'c Cells<'a>>) -> Merged {
+    let mut sum = Merged::default();
+    series.into_iter().for_each(|it| sum.add(it));
+    sum
+}
+
+/// The requests that took several times as long as the fast ones.
+pub(super) fn cache_misses(latencies: &Merged) -> u64 {
+    slower_than_hits(latencies, latencies.quantile(HIT_QUANTILE).unwrap_or(0.0))
+}
+
+fn slower_than_hits(latencies: &Merged, hit_ms: f64) -> u64 {
+    latencies.measured() - latencies.cumulative(&[3.0 * hit_ms])[0]
+}
+
+fn figures(all: &Merged, warm: &Merged) -> Figures {
+    let rejections = all.statuses().filter(|it| is_rejection(it.0));
+    Figures {
+        requests: all.requests(),
+        errors: all.class(5),
+        client_errors: all.class(4),
+        rejections: rejections.map(|it| it.1).sum(),
+        p99_us: warm.quantile(0.99).map(|ms| (ms * 1_000.0) as u64),
+    }
+}
