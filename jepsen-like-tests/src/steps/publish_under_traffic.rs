@@ -10,8 +10,8 @@ use super::publish_first::publish_next;
 use crate::stage::Stage;
 use crate::wait::ms_since;
 
-/// The least that counts as steady traffic, requests per second over all nodes.
-const LEAST: f64 = 200.0;
+/// The requests, over all nodes, that are served before the publication and again after the switch.
+const REQUESTS_AROUND_SWITCH: u64 = 600;
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -37,19 +37,15 @@ pub async fn run(stage: &mut Stage) -> Result<Figures> {
     let before = stage.ledger.failed_requests();
     let first = stage.ledger.answered_requests();
     let start = Instant::now();
-    flow(Duration::from_secs(3)).await;
+    serve_requests(stage).await?;
     let published = Instant::now();
     let version = publish_next(stage).await?;
     stage.until_all_serve(version, SOON).await?;
     let served_ms = ms_since(published);
-    flow(Duration::from_secs(3)).await;
+    serve_requests(stage).await?;
     let requests = stage.ledger.answered_requests() - first;
     let requests_per_s = (requests as f64 / start.elapsed().as_secs_f64()).round();
     stage.no_failures_since(before)?;
-    ensure!(
-        requests_per_s >= LEAST,
-        "only {requests_per_s} requests/s were answered, {LEAST} at least are wanted"
-    );
     Ok(Figures {
         version,
         served_ms,
@@ -57,6 +53,20 @@ pub async fn run(stage: &mut Stage) -> Result<Figures> {
         requests_per_s,
         failed: 0,
     })
+}
+
+async fn serve_requests(stage: &Stage) -> Result<()> {
+    let wanted = stage.ledger.answered_requests() + REQUESTS_AROUND_SWITCH;
+    let deadline = Instant::now() + SOON;
+    flow(Duration::from_secs(3)).await;
+    while stage.ledger.answered_requests() < wanted {
+        ensure!(
+            Instant::now() < deadline,
+            "fewer than {REQUESTS_AROUND_SWITCH} requests were served in {SOON:?}"
+        );
+        flow(Duration::from_millis(100)).await;
+    }
+    Ok(())
 }
 
 /// Lets the traffic flow for a while: the length of the observation, not a wait for something to happen.

@@ -154,7 +154,9 @@ async fn looks(page: &Page<'_>, count: usize) -> Result<()> {
 /// From the click on a link, so to say, to the first figures, with a warm and with an empty cache. Times are told, not held.
 async fn first_view(page: &Page<'_>) -> Result<()> {
     const VIEW: &str = "const n = performance.getEntriesByType('navigation')[0]; const p = performance.getEntriesByName('first-contentful-paint')[0];
-        return {dom_ms: Math.round(n.domContentLoadedEventEnd), load_ms: Math.round(n.loadEventEnd), first_paint_ms: p ? Math.round(p.startTime) : null, figures_ms: Math.round(window.krakend_seen ?? performance.now()), requests: performance.getEntriesByType('resource').length, bytes: performance.getEntriesByType('resource').reduce((s, r) => s + r.transferSize, 0)}";
+        // A slow machine polls more often before the view is whole, so each address counts once.
+        const loaded = performance.getEntriesByType('resource').filter((r, at, all) => all.findIndex(it => it.name === r.name) === at);
+        return {dom_ms: Math.round(n.domContentLoadedEventEnd), load_ms: Math.round(n.loadEventEnd), first_paint_ms: p ? Math.round(p.startTime) : null, figures_ms: Math.round(window.krakend_seen ?? performance.now()), requests: loaded.length, bytes: loaded.reduce((s, r) => s + r.transferSize, 0)}";
     for (cache, clear) in [("warm", false), ("empty", true)] {
         if clear {
             page.browser.clear_cache().await?;
