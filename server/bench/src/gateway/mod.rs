@@ -29,12 +29,15 @@ pub struct GatewayArguments {
     /// End with one line of JSON
     #[arg(long)]
     pub json: bool,
-    /// Only rows whose name contains this
+    /// Only rows whose name contains one of these
+    #[arg(long, value_delimiter = ',')]
+    pub row: Vec<String>,
+    /// Only servers whose name contains one of these
+    #[arg(long, value_delimiter = ',')]
+    pub server: Vec<String>,
+    /// Turns of each server in each row. Many short ones even out a noisy machine
     #[arg(long)]
-    pub row: Option<String>,
-    /// Only servers whose name contains this
-    #[arg(long)]
-    pub server: Option<String>,
+    pub rounds: Option<u32>,
     /// Connections at a time
     #[arg(long, default_value_t = 64)]
     pub connections: u32,
@@ -83,15 +86,13 @@ pub async fn run(arguments: &GatewayArguments) -> Result<()> {
     std::fs::create_dir_all(&arguments.dir)
         .with_context(|| format!("make {}", arguments.dir.display()))?;
     let backend = Backend::start(arguments).await?;
-    let wanted = |name: &str, filter: &Option<String>| {
-        filter
-            .as_ref()
-            .is_none_or(|filter| name.contains(filter.as_str()))
+    let wanted = |name: &str, filter: &[String]| {
+        filter.is_empty() || filter.iter().any(|it| name.contains(it.as_str()))
     };
     let servers: Vec<&Server> = (SERVERS.iter())
         .filter(|server| wanted(server.name, &arguments.server) && server.is_there(arguments))
         .collect();
-    let rounds = if arguments.quick { 1 } else { 3 };
+    let rounds = (arguments.rounds).unwrap_or(if arguments.quick { 1 } else { 3 });
     let seconds = arguments
         .seconds
         .unwrap_or(if arguments.quick { 2 } else { 8 });

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{GatewayArguments, TLS_ROW};
 use crate::process::{Members, Start, free_ports, loopback};
@@ -87,7 +87,7 @@ pub struct Setup<'s> {
 const PROXIES: &[&str] = &["no-op", TLS_ROW, "json"];
 
 /// In the order of their turns.
-pub static SERVERS: [Server; 6] = [
+pub static SERVERS: [Server; 7] = [
     Server {
         name: "ours",
         rows: &[],
@@ -105,6 +105,12 @@ pub static SERVERS: [Server; 6] = [
         rows: &[],
         program: |it| it.krakend.as_deref(),
         configure: |setup| setup.krakends(&["run"]),
+    },
+    Server {
+        name: "metered",
+        rows: PROXIES,
+        program: |it| it.krakend.as_deref(),
+        configure: |setup| setup.krakends_with(&["run"], backend_metrics()?),
     },
     Server {
         name: "door",
@@ -134,6 +140,18 @@ pub static SERVERS: [Server; 6] = [
         },
     },
 ];
+
+/// The metrics that a node turns on in its KrakenD, to tell their cost from the front door's.
+fn backend_metrics() -> Result<Value> {
+    let port = *free_ports(1)?.first().context("a port")?;
+    let off = json!({"disable_metrics": true, "disable_traces": true, "disable_propagation": true});
+    let backend = json!({"metrics": {"disable_stage": false}, "traces": {"disable_stage": true}});
+    Ok(json!({"telemetry/opentelemetry": {
+        "trace_sample_rate": 0,
+        "layers": {"global": off, "proxy": off, "backend": backend},
+        "exporters": {"prometheus": [{"name": "bench", "listen_ip": "127.0.0.1", "port": port}]},
+    }}))
+}
 
 impl Server {
     pub fn is_there(&self, arguments: &GatewayArguments) -> bool {
@@ -170,15 +188,18 @@ impl Server {
 impl Setup<'_> {
     /// The same file for KrakenD and for the embedded gateway.
     fn krakends(&self, arguments: &[&str]) -> Result<Vec<String>> {
+        self.krakends_with(arguments, json!({}))
+    }
+
+    /// With more namespaces of the service.
+    fn krakends_with(&self, arguments: &[&str], mut service: Value) -> Result<Vec<String>> {
         let keys = self.arguments.dir.join("keys.json");
         let key = json!({"keys": [{"kty": "oct", "kid": "bench", "alg": "HS256", "k": KEY}]});
         std::fs::write(&keys, key.to_string())?;
         let backend = |path: &str, group: &str| json!({"url_pattern": path, "group": group});
-        let endpoint = |path: &str, extra: serde_json::Value| json!({"endpoint": path, "backend": [backend("/", "")], "extra_config": extra});
-        let mut service = json!({
-            "telemetry/logging": {"level": "CRITICAL", "stdout": true},
-            "router": {"disable_access_log": true},
-        });
+        let endpoint = |path: &str, extra: Value| json!({"endpoint": path, "backend": [backend("/", "")], "extra_config": extra});
+        service["telemetry/logging"] = json!({"level": "CRITICAL", "stdout": true});
+        service["router"] = json!({"disable_access_log": true});
         if self.row == "cors" {
             service["security/cors"] =
                 json!({"allow_origins": ["http://example.com"], "allow_methods": ["GET"]});
