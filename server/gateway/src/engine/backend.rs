@@ -55,7 +55,7 @@ impl Backend {
         })
     }
 
-    async fn ask(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn ask(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         request.path = path(&self.pattern, &request)?;
         if self.is_wildcard {
             request.path = with_rest(&request.path, request.param(REST).unwrap_or_default());
@@ -87,7 +87,7 @@ impl Backend {
     async fn call_with_failover(
         &self,
         pool: &HostPool,
-        request: Request,
+        request: Box<Request>,
     ) -> Result<Answer, CallError> {
         let (deadline, is_safe) = (request.deadline, request.method.is_safe());
         let hosts = self.hosts.all(deadline).await?;
@@ -116,7 +116,7 @@ impl Backend {
     async fn attempt(
         &self,
         host: &Host,
-        mut request: Request,
+        mut request: Box<Request>,
         deadline: tokio::time::Instant,
     ) -> Result<Answer, CallError> {
         let recorder = CallRecorder::new(&host.series);
@@ -129,7 +129,7 @@ impl Backend {
 }
 
 impl Proxy for Backend {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.ask(request).boxed()
     }
 }

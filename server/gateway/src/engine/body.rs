@@ -37,9 +37,12 @@ pub enum BodyError {
     Timeout,
 }
 
-/// The body of the engine's answers.
+/// The body of the engine's responses. It is boxed, because every layer moves it.
 #[derive(Debug)]
-pub struct Body {
+pub struct Body(Box<BodyState>);
+
+#[derive(Debug)]
+struct BodyState {
     kind: Kind,
     recorder: Option<Recorder>,
     is_counted: bool,
@@ -58,32 +61,32 @@ enum Kind {
 }
 
 impl Body {
+    fn new(kind: Kind) -> Self {
+        Body(Box::new(BodyState {
+            kind,
+            recorder: None,
+            is_counted: false,
+        }))
+    }
+
     /// A body that is there already; may be empty.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = memory_budget::count(bytes.into());
-        Body {
-            kind: Kind::Full(Some(bytes).filter(|bytes| !bytes.is_empty())),
-            recorder: None,
-            is_counted: false,
-        }
+        Self::new(Kind::Full(Some(bytes).filter(|bytes| !bytes.is_empty())))
     }
 
     /// A backend's body, passed on as it comes.
     pub(crate) fn stream(inner: AnswerBody, deadline: tokio::time::Instant) -> Self {
-        Body {
-            kind: Kind::Stream {
-                inner,
-                deadline,
-                timer: None,
-            },
-            recorder: None,
-            is_counted: false,
-        }
+        Self::new(Kind::Stream {
+            inner,
+            deadline,
+            timer: None,
+        })
     }
 
     /// The end of the endpoint's timeout, if the body still occupies a backend.
     pub fn deadline(&self) -> Option<tokio::time::Instant> {
-        match &self.kind {
+        match &self.0.kind {
             Kind::Full(_) => None,
             Kind::Stream { deadline, .. } => Some(*deadline),
             Kind::Gzip(body) => body.inner.deadline(),
@@ -92,23 +95,19 @@ impl Body {
 
     /// Puts an encoder around the data. The request stays counted here, with the bytes that the client gets.
     pub(super) fn compressed(mut self, encoder: impl FnOnce(Self) -> GzipBody) -> Self {
-        let inner = Body {
-            kind: self.kind,
-            recorder: None,
-            is_counted: false,
-        };
-        self.kind = Kind::Gzip(Box::new(encoder(inner)));
+        let inner = Self::new(self.0.kind);
+        self.0.kind = Kind::Gzip(Box::new(encoder(inner)));
         self
     }
 
     /// Whether it comes from a backend that has declared no length.
     pub(super) fn is_open_ended(&self) -> bool {
-        matches!(&self.kind, Kind::Stream { inner, .. } if hyper::body::Body::size_hint(inner).exact().is_none())
+        matches!(&self.0.kind, Kind::Stream { inner, .. } if hyper::body::Body::size_hint(inner).exact().is_none())
     }
 
     /// The connection of a backend that has switched protocols.
     pub(super) fn into_upgraded(self) -> Option<UpgradedConnection> {
-        match self.kind {
+        match self.0.kind {
             Kind::Stream { inner, .. } => inner.into_upgraded(),
             Kind::Full(_) | Kind::Gzip(_) => None,
         }
@@ -116,27 +115,27 @@ impl Body {
 
     /// Counts the request when this body has been sent.
     pub(crate) fn recorded(mut self, recorder: Recorder) -> Self {
-        self.recorder = Some(recorder);
-        self.is_counted = true;
+        self.0.recorder = Some(recorder);
+        self.0.is_counted = true;
         self
     }
 
     /// Counts the request as failed if the server cuts it off after this time.
     pub(crate) fn set_write_timeout(&mut self, timeout: Option<Duration>) {
-        if let Some(recorder) = &mut self.recorder {
+        if let Some(recorder) = &mut self.0.recorder {
             recorder.write_timeout = timeout.filter(|it| !it.is_zero());
         }
     }
 
     /// One of an answer that is in no statistics.
     pub(crate) fn uncounted(mut self) -> Self {
-        self.is_counted = true;
+        self.0.is_counted = true;
         self
     }
 
     /// Whether it is settled where the request counts.
     pub(crate) fn is_counted(&self) -> bool {
-        self.is_counted
+        self.0.is_counted
     }
 }
 
@@ -149,7 +148,7 @@ impl hyper::body::Body for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
-        let polled = match &mut this.kind {
+        let polled = match &mut this.0.kind {
             Kind::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Kind::Gzip(body) => body.poll_frame(cx),
             Kind::Stream {
@@ -177,18 +176,18 @@ impl hyper::body::Body for Body {
                 }
             }
         };
-        if let (Poll::Ready(Some(Ok(frame))), Some(recorder)) = (&polled, &mut this.recorder) {
+        if let (Poll::Ready(Some(Ok(frame))), Some(recorder)) = (&polled, &mut this.0.recorder) {
             recorder.bytes_sent += frame.data_ref().map_or(0, |data| data.len() as u64);
         }
         // The server may not ask again after the last frame: count now, before the client can see the end.
         if polled.is_ready() && hyper::body::Body::is_end_stream(this) {
-            this.recorder = None;
+            this.0.recorder = None;
         }
         polled
     }
 
     fn is_end_stream(&self) -> bool {
-        match &self.kind {
+        match &self.0.kind {
             Kind::Full(bytes) => bytes.is_none(),
             Kind::Stream { inner, .. } => inner.is_end_stream(),
             Kind::Gzip(body) => body.is_end_stream(),
@@ -196,7 +195,7 @@ impl hyper::body::Body for Body {
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.kind {
+        match &self.0.kind {
             Kind::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
             Kind::Stream { inner, .. } => inner.size_hint(),
             Kind::Gzip(_) => SizeHint::default(),

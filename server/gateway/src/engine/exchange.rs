@@ -2,9 +2,10 @@
 //!
 //! A [`Responder`] sees the client's request and its answer as HTTP: it lets in, limits, or answers by itself. A [`Proxy`] sees
 //! what goes to the backends and their data. Either holds the next one and calls it, or does not.
+//! Requests are boxed, because each layer's future would otherwise copy them several times.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -31,6 +32,19 @@ pub struct Visit {
     pub client: IpAddr,
 }
 
+impl Visit {
+    /// Before its client's address is taken from its headers, and before routing.
+    pub fn new(parts: http::request::Parts, body: ClientBody, peer: SocketAddr) -> Box<Self> {
+        Box::new(Self {
+            parts,
+            body,
+            params: Vec::new(),
+            destination: Destination::Nothing,
+            client: peer.ip(),
+        })
+    }
+}
+
 /// Where a request goes, as the router found.
 #[derive(Debug)]
 pub enum Destination {
@@ -44,7 +58,7 @@ pub enum Destination {
 
 /// A step between a client and the pipe to its backends.
 pub trait Responder: Send + Sync {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>>;
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>>;
 }
 
 /// What goes towards the backends.
@@ -72,8 +86,8 @@ impl Request {
     }
 
     /// One more of the same. A body that was not read yet stays with this one: see [`ClientBody::read`].
-    pub fn copy(&self) -> Self {
-        Request {
+    pub fn copy(&self) -> Box<Self> {
+        Box::new(Request {
             method: self.method.clone(),
             path: self.path.clone(),
             params: self.params.clone(),
@@ -83,7 +97,7 @@ impl Request {
             url: self.url.clone(),
             deadline: self.deadline,
             progress: self.progress.clone(),
-        }
+        })
     }
 }
 
@@ -122,7 +136,7 @@ impl Answer {
 
 /// A step on the way to the backends.
 pub trait Proxy: Send + Sync {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>>;
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>>;
 }
 
 /// An answer that a layer gives instead of the backends.

@@ -63,7 +63,7 @@ impl Fetch {
         })
     }
 
-    async fn fetch(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn fetch(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         let deadline = request.deadline;
         // As in Go, only a Martian modifier can replace the host.
         request.headers.remove(header::HOST);
@@ -76,7 +76,7 @@ impl Fetch {
             mut body,
             progress,
             ..
-        } = request;
+        } = *request;
         let asked = url.clone();
         let is_read = self.client.sends_again;
         if is_read {
@@ -175,7 +175,7 @@ impl Fetch {
 }
 
 impl Proxy for Fetch {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.fetch(request).boxed()
     }
 }

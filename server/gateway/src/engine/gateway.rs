@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, ready};
 use http::header::{ALLOW, HeaderMap, HeaderValue};
 use http::{Method, Response, StatusCode};
 
-use super::body::{Body, ClientBody, Recorder};
+use super::body::{Body, Recorder};
 use super::client::HttpClient;
 use super::exchange::{Destination, NextResponder, Responder, Visit};
 use super::failover::HostPool;
@@ -173,14 +173,9 @@ impl Gateway {
     }
 
     /// Answers one request.
-    pub async fn handle(
-        &self,
-        mut parts: http::request::Parts,
-        body: ClientBody,
-        peer: SocketAddr,
-    ) -> Response<Body> {
+    pub async fn handle(&self, mut visit: Box<Visit>, peer: SocketAddr) -> Response<Body> {
         let started = Instant::now();
-        let (method, uri) = (parts.method.clone(), parts.uri.clone());
+        let (method, uri) = (visit.parts.method.clone(), visit.parts.uri.clone());
         let response = match escape::decode(uri.path()) {
             // About the server and no resource of it (RFC 9110, 9.3.7).
             Some(_) if method == Method::OPTIONS && uri.path() == "*" => {
@@ -188,15 +183,8 @@ impl Gateway {
             }
             Some(_) => {
                 // First, or `Connection: X-Forwarded-For` would hide a client behind its balancer.
-                let client = self.config.router.client_ip.of(&parts.headers, peer);
-                headers::remove_connection_options(&mut parts.headers);
-                let visit = Visit {
-                    client,
-                    body,
-                    params: Vec::new(),
-                    destination: Destination::Nothing,
-                    parts,
-                };
+                visit.client = self.config.router.client_ip.of(&visit.parts.headers, peer);
+                headers::remove_connection_options(&mut visit.parts.headers);
                 self.entry.respond(visit).await
             }
             None => render::refusal(StatusCode::BAD_REQUEST, "400 Bad Request"),
@@ -230,13 +218,13 @@ fn series_of(
 }
 
 impl Responder for RequestRouter {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         self.answer(visit).boxed()
     }
 }
 
 impl RequestRouter {
-    async fn answer(&self, mut visit: Visit) -> Response<Body> {
+    async fn answer(&self, mut visit: Box<Visit>) -> Response<Body> {
         let started = Instant::now();
         let method = &visit.parts.method;
         let sent = visit.parts.uri.path();
@@ -274,7 +262,7 @@ impl RequestRouter {
 
     async fn respond_without_route(
         &self,
-        mut visit: Visit,
+        mut visit: Box<Visit>,
         found: Lookup,
         started: Instant,
     ) -> Response<Body> {
@@ -306,7 +294,7 @@ impl RequestRouter {
         counted(response, Recorder::new(series, started))
     }
 
-    fn go(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn go(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         match &self.guarded {
             Some(guarded) => guarded.respond(visit),
             None => self.routes.respond(visit),
@@ -315,7 +303,7 @@ impl RequestRouter {
 }
 
 impl Responder for Routes {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let refused = match &visit.destination {
             Destination::Route(index) => match self.routes.get(*index).map(|it| &it.answers) {
                 Some(Answers::Endpoint(endpoint)) => return endpoint.respond(visit),

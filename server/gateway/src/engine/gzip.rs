@@ -66,7 +66,7 @@ pub fn wrap(profile: Option<GzipProfile>, next: NextResponder) -> NextResponder 
 }
 
 impl Responder for Gzip {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let is_accepted = visit.parts.method != Method::HEAD && accepts_gzip(&visit.parts.headers);
         let responding = self.next.respond(visit);
         responding

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
 use krakend_document::Syntax;
 
 use super::escape;
@@ -85,15 +85,13 @@ pub fn name(headers: &mut HeaderMap, version: &VersionHeaders) {
 
 /// Adds a value in front of those that a header has: whoever stands further outside wrote it first.
 pub fn put_first(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
-    match headers.contains_key(&name) {
-        true => {
-            let others: Vec<HeaderValue> = headers.get_all(&name).iter().cloned().collect();
-            headers.insert(&name, value);
-            for other in others {
-                headers.append(&name, other);
-            }
+    match headers.entry(name) {
+        Entry::Occupied(mut entry) => {
+            let others: Vec<HeaderValue> = entry.iter().cloned().collect();
+            entry.insert(value);
+            others.into_iter().for_each(|it| entry.append(it));
         }
-        false => drop(headers.insert(name, value)),
+        Entry::Vacant(entry) => drop(entry.insert(value)),
     }
 }
 

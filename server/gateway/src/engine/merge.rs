@@ -24,7 +24,7 @@ impl Merge {
         })
     }
 
-    async fn merge(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn merge(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         let deadline = request
             .deadline
             .min(tokio::time::Instant::now() + self.timeout);
@@ -40,7 +40,7 @@ impl Merge {
 }
 
 impl Proxy for Merge {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.merge(request).boxed()
     }
 }

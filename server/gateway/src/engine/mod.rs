@@ -256,31 +256,27 @@ impl Engine {
     }
 
     /// Answers one request. The request is counted when the answer's body has been sent or dropped.
-    pub async fn handle(
+    pub fn handle(
         &self,
         request: http::Request<Incoming>,
         peer: SocketAddr,
-    ) -> Response<Body> {
+    ) -> impl Future<Output = Response<Body>> {
         let (parts, body) = request.into_parts();
-        self.answer(parts, body.into(), peer).await
+        self.answer(Visit::new(parts, body.into(), peer), peer)
     }
 
     /// The same for a request without a body.
     pub async fn ask(&self, request: http::request::Parts, peer: SocketAddr) -> Response<Body> {
-        self.answer(request, ClientBody::Empty, peer).await
+        let visit = Visit::new(request, ClientBody::Empty, peer);
+        self.answer(visit, peer).await
     }
 
-    async fn answer(
-        &self,
-        parts: http::request::Parts,
-        body: ClientBody,
-        peer: SocketAddr,
-    ) -> Response<Body> {
+    async fn answer(&self, visit: Box<Visit>, peer: SocketAddr) -> Response<Body> {
         match self.gateway() {
-            Some(gateway) => gateway.handle(parts, body, peer).await,
+            Some(gateway) => gateway.handle(visit, peer).await,
             None => {
                 let statistics = &self.shared.statistics;
-                let series = statistics.endpoint(NO_ROUTE, parts.method.as_str());
+                let series = statistics.endpoint(NO_ROUTE, visit.parts.method.as_str());
                 let message = json!({"message": "this gateway has no configuration that it can serve; publish one for its fleet, or see the node's log"});
                 let response = render::json(StatusCode::SERVICE_UNAVAILABLE, &Json::of(&message));
                 counted(response, Recorder::new(series, Instant::now()))

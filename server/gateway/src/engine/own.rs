@@ -91,7 +91,7 @@ pub fn of(config: &ServiceConfig) -> (Vec<Own>, Vec<Own>) {
 }
 
 impl Kind {
-    pub async fn answer(&self, visit: Visit, version: &VersionHeaders) -> Response<Body> {
+    pub async fn answer(&self, visit: Box<Visit>, version: &VersionHeaders) -> Response<Body> {
         match self {
             // Without the visit, and before anything that guards endpoints: see the gateway.
             Kind::Health => health(false),
@@ -151,7 +151,7 @@ struct Told {
 }
 
 impl Told {
-    async fn read(mut visit: Visit) -> Self {
+    async fn read(mut visit: Box<Visit>) -> Self {
         let deadline = tokio::time::Instant::now() + READ_WITHIN;
         let body = visit.body.read(deadline).await.unwrap_or_default();
         let uri = &visit.parts.uri;

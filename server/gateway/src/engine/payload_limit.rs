@@ -68,7 +68,7 @@ pub fn attribute(error: CallError) -> CallError {
 }
 
 impl Responder for PayloadLimit {
-    fn respond(&self, mut visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, mut visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let (size, limit) = (visit.body.size_hint(), self.limit);
         if size.lower() > limit.bytes as u64 {
             let message = CallError::BodyTooLarge(limit).to_string();

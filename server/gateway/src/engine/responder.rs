@@ -59,7 +59,7 @@ impl EndpointResponder {
         })
     }
 
-    async fn answer(&self, mut visit: Visit) -> Response<Body> {
+    async fn answer(&self, mut visit: Box<Visit>) -> Response<Body> {
         let handshake = match self
             .websocket
             .as_ref()
@@ -73,7 +73,7 @@ impl EndpointResponder {
             encoding => encoding,
         };
         let query = headers::query(visit.parts.uri.query(), &self.input_query_strings);
-        let request = Request {
+        let request = Box::new(Request {
             headers: headers::for_backends(
                 &visit.parts.headers,
                 &self.input_headers,
@@ -90,7 +90,7 @@ impl EndpointResponder {
             url: None,
             deadline: tokio::time::Instant::now() + self.timeout,
             progress: None,
-        };
+        });
         let mut answer = match self.pipe.call(request).await {
             Ok(answer) => answer,
             Err(error) => return self.fail(&error),
@@ -227,7 +227,7 @@ pub fn told(error: &CallError) -> String {
 }
 
 impl Responder for EndpointResponder {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         self.answer(visit).boxed()
     }
 }

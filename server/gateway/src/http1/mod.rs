@@ -1,7 +1,7 @@
 //! HTTP/1 for the way that each request takes: a client's connection and those to backends.
 //!
-//! Written for the gateway, because a general server and client parse and copy for everybody's needs: they took three fifths of
-//! a request's instructions. Heads are parsed by `httparse`; HTTP/2, which few clients of a gateway speak, stays hyper's.
+//! Written for the gateway, because a general server and client parse and copy for everybody's needs;
+//! `server/bench/FIGURES.md` compares the two. Heads are parsed by `httparse`; HTTP/2, which few clients of a gateway speak, stays hyper's.
 
 mod head;
 mod length;

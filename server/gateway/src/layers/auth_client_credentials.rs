@@ -139,7 +139,7 @@ pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextP
 }
 
 impl Bearer {
-    async fn authorize(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn authorize(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         let asked = Instant::now();
         let mut header = self.header(asked);
         if header.is_none() {
@@ -174,7 +174,7 @@ impl Bearer {
 }
 
 impl Proxy for Bearer {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.authorize(request).boxed()
     }
 }

@@ -123,7 +123,7 @@ pub fn wrap_answer(_: &Value, next: NextResponder, _: &Place<'_>) -> Result<Next
 }
 
 impl Responder for Bare {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let answer = async {
             let mut response = self.0.respond(visit).await;
             if !response.status().is_success() {
@@ -141,7 +141,7 @@ impl Responder for Bare {
 }
 
 impl Signer {
-    async fn call_and_sign(&self, request: Request) -> Result<Answer, CallError> {
+    async fn call_and_sign(&self, request: Box<Request>) -> Result<Answer, CallError> {
         let refuse = |status, why: String| CallError::Refused(Box::new(Refusal::new(status, why)));
         let key = self.source.signing(&self.options.kid, self.algorithm);
         // Before anything is asked of a backend, whose answer nobody could have.
@@ -182,7 +182,7 @@ impl Signer {
 }
 
 impl Proxy for Signer {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.call_and_sign(request).boxed()
     }
 }

@@ -214,7 +214,7 @@ fn set_query(request: &mut Request, members: &[(&str, Json)]) -> Result<(), Call
 }
 
 impl GraphQlAdapter {
-    async fn send(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn send(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         let operation = &self.operation;
         let members = if operation.kind == "mutation" {
             let body = request.body.read(request.deadline).await?;
@@ -246,7 +246,7 @@ impl GraphQlAdapter {
 }
 
 impl Proxy for GraphQlAdapter {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.send(request).boxed()
     }
 }

@@ -21,14 +21,14 @@ impl Failing {
 }
 
 impl Proxy for Failing {
-    fn call(&self, _: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, _: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         let refusal = Refusal::new(self.status, self.reason);
         ready(Err(CallError::Refused(Box::new(refusal)))).boxed()
     }
 }
 
 impl Responder for Failing {
-    fn respond(&self, _: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, _: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         ready(render::empty(self.status)).boxed()
     }
 }

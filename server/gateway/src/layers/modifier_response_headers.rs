@@ -135,7 +135,7 @@ fn read_values(options: &mut Options<'_>, key: &'static str, written: &Value) ->
 }
 
 impl Responder for ResponseHeaders {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let changed = self.next.respond(visit).map(|mut response| {
             self.changes.apply(response.headers_mut());
             response

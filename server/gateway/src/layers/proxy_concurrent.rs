@@ -26,7 +26,7 @@ pub fn wrap(next: NextProxy, calls: usize, endpoint_timeout: Duration) -> NextPr
 }
 
 impl Concurrent {
-    async fn run(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         request.deadline = request.deadline.min(Instant::now() + self.timeout);
         request.body.read(request.deadline).await?;
         let calls = (0..self.calls).map(|_| self.next.call(request.copy()));
@@ -46,7 +46,7 @@ impl Concurrent {
 }
 
 impl Proxy for Concurrent {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.run(request).boxed()
     }
 }

@@ -116,7 +116,7 @@ pub fn wrap(flatmap: Flatmap, next: NextProxy) -> NextProxy {
 }
 
 impl Filter {
-    async fn filter(&self, request: Request) -> Result<Answer, CallError> {
+    async fn filter(&self, request: Box<Request>) -> Result<Answer, CallError> {
         let mut answer = self.next.call(request).await?;
         if answer.errors.is_empty() {
             let (flatmap, data) = (self.flatmap.clone(), answer.data);
@@ -128,7 +128,7 @@ impl Filter {
 }
 
 impl Proxy for Filter {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.filter(request).boxed()
     }
 }

@@ -170,7 +170,7 @@ fn go_text(value: &Json) -> String {
 }
 
 impl Sequence {
-    async fn run(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         let deadline = request.deadline.min(Instant::now() + self.timeout);
         request.deadline = deadline;
         if self.repeats_body {
@@ -230,7 +230,7 @@ async fn whole(answer: &mut Answer) -> Option<String> {
 }
 
 impl Proxy for Sequence {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.run(request).boxed()
     }
 }

@@ -34,7 +34,7 @@ pub fn wrap(next: NextProxy, shadow: NextProxy, timeout: Duration, log: NamedLog
 }
 
 impl Shadow {
-    async fn run(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         if let Ok(place) = self.free.clone().try_acquire_owned() {
             request.body.read(request.deadline).await?;
             let mut copy = request.copy();
@@ -54,7 +54,7 @@ impl Shadow {
 }
 
 impl Proxy for Shadow {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.run(request).boxed()
     }
 }

@@ -112,7 +112,7 @@ impl Static {
 }
 
 impl Proxy for Static {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         let called = self.next.call(request);
         called.map(|result| self.add(result)).boxed()
     }

@@ -221,7 +221,7 @@ impl Layer {
         answer
     }
 
-    async fn pass(&self, request: Request) -> Result<Answer, CallError> {
+    async fn pass(&self, request: Box<Request>) -> Result<Answer, CallError> {
         let begun = self.ask(|breaker, options, now| breaker.begin(options, now));
         let generation = begun.map_err(|why| {
             let refusal = Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, why);
@@ -244,7 +244,7 @@ impl Layer {
 }
 
 impl Proxy for Layer {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.pass(request).boxed()
     }
 }

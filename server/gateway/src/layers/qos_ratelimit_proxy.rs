@@ -63,7 +63,7 @@ pub fn capacity_of(capacity: u64, per_second: f64) -> u64 {
 }
 
 impl Proxy for Limit {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         let passes = bucket.take(&self.rate, Instant::now());
         drop(bucket);

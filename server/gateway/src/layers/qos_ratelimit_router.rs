@@ -222,7 +222,7 @@ impl Buckets {
 }
 
 impl Responder for Limit {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let Some(status) = self.buckets.refuses(&visit, Instant::now()) else {
             return self.next.respond(visit);
         };

@@ -122,7 +122,7 @@ impl Rules {
 }
 
 impl Responder for BotDetector {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let name = visit.parts.headers.get(USER_AGENT);
         let name = name.map(http::HeaderValue::as_bytes).unwrap_or_default();
         match self.rules.is_bot(name) {

@@ -286,13 +286,13 @@ impl Rules {
 }
 
 impl Responder for Cors {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         self.answer(visit).boxed()
     }
 }
 
 impl Cors {
-    async fn answer(&self, visit: Visit) -> Response<Body> {
+    async fn answer(&self, visit: Box<Visit>) -> Response<Body> {
         let parts = &visit.parts;
         let asked = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD);
         let is_preflight =

@@ -247,13 +247,13 @@ fn bad_host() -> Response<Body> {
 }
 
 impl Responder for Secure {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         self.answer(visit).boxed()
     }
 }
 
 impl Secure {
-    async fn answer(&self, visit: Visit) -> Response<Body> {
+    async fn answer(&self, visit: Box<Visit>) -> Response<Body> {
         let request = &visit.parts;
         let mut told = self.rules.secure_headers.iter();
         let is_secure = self.is_secure

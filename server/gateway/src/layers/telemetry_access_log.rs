@@ -56,7 +56,7 @@ pub fn wrap(
 }
 
 impl AccessLog {
-    async fn tell(&self, visit: Visit) -> Response<Body> {
+    async fn tell(&self, visit: Box<Visit>) -> Response<Body> {
         let started = Instant::now();
         let (method, uri) = (visit.parts.method.clone(), visit.parts.uri.clone());
         let client = visit.client;
@@ -83,7 +83,7 @@ impl AccessLog {
 }
 
 impl Responder for AccessLog {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         match tracing::enabled!(target: LOG_TARGET, tracing::Level::INFO) {
             true => self.tell(visit).boxed(),
             false => self.next.respond(visit),

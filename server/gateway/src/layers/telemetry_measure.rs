@@ -136,7 +136,7 @@ struct MeasuredResponder {
 }
 
 impl Responder for MeasuredResponder {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let answer = async move {
             let started = Instant::now();
             let response = self.next.respond(visit).await;
@@ -165,7 +165,7 @@ fn measured(tell: Option<OnCall>, next: NextProxy) -> NextProxy {
 }
 
 impl Proxy for MeasuredProxy {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         let call = async move {
             let started = Instant::now();
             let result = self.next.call(request).await;

@@ -288,7 +288,7 @@ pub fn wrap(options: &Options, next: NextProxy, place: &Place<'_>) -> Result<Nex
 }
 
 impl Checked {
-    async fn pass(&self, request: Request) -> Result<Answer, CallError> {
+    async fn pass(&self, request: Box<Request>) -> Result<Answer, CallError> {
         let now = now();
         let failed = self.before.failed(|name| of_request(name, &request, &now));
         if let Some(number) = failed {
@@ -313,7 +313,7 @@ impl Checked {
 }
 
 impl Proxy for Checked {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.pass(request).boxed()
     }
 }

@@ -234,7 +234,7 @@ pub struct Answering<B: Sent> {
     /// `None` once it is not needed any more.
     line: Option<Box<Line<B>>>,
     /// The rest of a request whose answer came before its end.
-    sending: Option<Sending<B>>,
+    sending: Option<Box<Sending<B>>>,
     is_kept: bool,
 }
 
@@ -249,7 +249,7 @@ impl<B: Sent> Answering<B> {
             piece: length.take(&mut line.read).transpose(),
             length,
             line: Some(line),
-            sending,
+            sending: sending.map(Box::new),
             is_kept,
         }
     }

@@ -71,7 +71,7 @@ impl AttemptProgress {
 /// A request that can be sent again for as long as nothing of a streamed body was read.
 pub struct RetryableRequest {
     /// Without a streamed body.
-    request: Request,
+    request: Box<Request>,
     unread_body: Option<Arc<Mutex<Option<Incoming>>>>,
 }
 
@@ -84,7 +84,7 @@ struct LazyBody {
 }
 
 impl RetryableRequest {
-    pub fn new(mut request: Request) -> Self {
+    pub fn new(mut request: Box<Request>) -> Self {
         let unread_body = match std::mem::replace(&mut request.body, ClientBody::Empty) {
             ClientBody::Stream(body) => Some(Arc::new(Mutex::new(Some(body)))),
             buffered => {
@@ -108,7 +108,7 @@ impl RetryableRequest {
             .is_none_or(|it| lock(it).is_some())
     }
 
-    pub fn attempt(&self, progress: &AttemptProgress) -> Request {
+    pub fn attempt(&self, progress: &AttemptProgress) -> Box<Request> {
         let mut request = self.request.copy();
         request.progress = Some(progress.clone());
         if let Some(unread) = self.unread_body.clone() {

@@ -177,7 +177,7 @@ impl Validator {
         }));
     }
 
-    async fn answer(&self, mut visit: Visit) -> Response<Body> {
+    async fn answer(&self, mut visit: Box<Visit>) -> Response<Body> {
         let admitted = match self.admit(&visit.parts.headers).await {
             Ok(claims) => {
                 self.tell_parameters(&claims, &mut visit.params);
@@ -199,7 +199,7 @@ impl Validator {
 }
 
 impl Responder for Validator {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         self.answer(visit).boxed()
     }
 }

@@ -46,7 +46,7 @@ fn string(lua: &Lua, text: impl AsRef<[u8]>) -> mlua::Result<Value> {
 }
 
 fn request<'r>(lua: &Lua, run: &'r mut Run) -> mlua::Result<&'r mut Request> {
-    let request = run.request.as_mut();
+    let request = run.request.as_deref_mut();
     request.ok_or_else(|| raise(lua, "request expected"))
 }
 
@@ -56,7 +56,7 @@ fn reply<'r>(lua: &Lua, run: &'r mut Run) -> mlua::Result<&'r mut Reply> {
 }
 
 fn visit<'r>(lua: &Lua, run: &'r mut Run) -> mlua::Result<&'r mut Visit> {
-    let visit = run.visit.as_mut();
+    let visit = run.visit.as_deref_mut();
     visit.ok_or_else(|| raise(lua, "ginContext expected"))
 }
 
@@ -103,13 +103,13 @@ impl UserData for LuaRequest {
         });
         methods.add_method("headers", |lua, _, args: Args| {
             let run = &mut *Run::of(lua)?;
-            let request = run.request.as_mut();
+            let request = run.request.as_deref_mut();
             let request = request.ok_or_else(|| raise(lua, "request expected"))?;
             headers(lua, &mut request.headers, &mut run.tree, &args)
         });
         methods.add_method("headerList", |lua, _, args: Args| {
             let run = &mut *Run::of(lua)?;
-            let request = run.request.as_mut();
+            let request = run.request.as_deref_mut();
             let request = request.ok_or_else(|| raise(lua, "request expected"))?;
             header_list(lua, &mut request.headers, &mut run.tree, &args)
         });
@@ -173,13 +173,13 @@ impl UserData for LuaContext {
         });
         methods.add_method("headers", |lua, _, args: Args| {
             let run = &mut *Run::of(lua)?;
-            let visit = run.visit.as_mut();
+            let visit = run.visit.as_deref_mut();
             let visit = visit.ok_or_else(|| raise(lua, "ginContext expected"))?;
             headers(lua, &mut visit.parts.headers, &mut run.tree, &args)
         });
         methods.add_method("headerList", |lua, _, args: Args| {
             let run = &mut *Run::of(lua)?;
-            let visit = run.visit.as_mut();
+            let visit = run.visit.as_deref_mut();
             let visit = visit.ok_or_else(|| raise(lua, "ginContext expected"))?;
             header_list(lua, &mut visit.parts.headers, &mut run.tree, &args)
         });

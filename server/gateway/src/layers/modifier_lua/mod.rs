@@ -77,7 +77,7 @@ pub fn wrap_proxy(
 }
 
 impl AroundBackends {
-    async fn pass(&self, request: Request) -> Result<Answer, CallError> {
+    async fn pass(&self, request: Box<Request>) -> Result<Answer, CallError> {
         let options = &self.script.options;
         let mut run = Run::new(&self.client, request.deadline);
         run.request = Some(request);
@@ -115,7 +115,7 @@ impl AroundBackends {
 }
 
 impl Proxy for AroundBackends {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.pass(request).boxed()
     }
 }
@@ -145,7 +145,7 @@ pub fn wrap_responder(
 }
 
 impl BeforeEndpoint {
-    async fn answer(&self, visit: Visit) -> Response<Body> {
+    async fn answer(&self, visit: Box<Visit>) -> Response<Body> {
         let timeout = self.timeout.unwrap_or(SERVICE_TIMEOUT);
         let mut run = Run::new(&self.client, Instant::now() + timeout);
         run.visit = Some(visit);
@@ -181,7 +181,7 @@ impl BeforeEndpoint {
 }
 
 impl Responder for BeforeEndpoint {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         self.answer(visit).boxed()
     }
 }

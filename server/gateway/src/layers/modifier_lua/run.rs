@@ -15,9 +15,9 @@ use crate::json::Json;
 /// One exchange. It lies in the Lua state while a script runs, and is taken out afterwards.
 pub struct Run {
     pub tree: Tree,
-    pub request: Option<Request>,
+    pub request: Option<Box<Request>>,
     pub reply: Option<Reply>,
-    pub visit: Option<Visit>,
+    pub visit: Option<Box<Visit>>,
     pub called: Vec<Called>,
     pub client: HttpClient,
     /// For what a script waits for: it has a thread of its own.

@@ -71,7 +71,7 @@ struct Named {
 }
 
 impl Responder for Named {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let answer = self.next.respond(visit).map(|mut response| {
             response.extensions_mut().insert(self.who.clone());
             response
@@ -105,7 +105,7 @@ impl Server {
         Some(tracing.start(name, SpanKind::Server, &parent, attributes))
     }
 
-    async fn answer(&self, visit: Visit, context: Option<Context>) -> Response<Body> {
+    async fn answer(&self, visit: Box<Visit>, context: Option<Context>) -> Response<Body> {
         let method = known(&visit.parts.method);
         let started = Instant::now();
         let answer = self.next.respond(visit);
@@ -175,7 +175,7 @@ impl Server {
 }
 
 impl Responder for Server {
-    fn respond(&self, visit: Visit) -> BoxFuture<'_, Response<Body>> {
+    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
         let context = {
             let path = decode(visit.parts.uri.path()).unwrap_or_default();
             let is_told = !self.options.skips(&path);

@@ -169,7 +169,7 @@ impl Drop for Running<'_> {
 }
 
 impl Stage {
-    async fn run(&self, request: Request) -> Result<Answer, CallError> {
+    async fn run(&self, request: Box<Request>) -> Result<Answer, CallError> {
         let mut running = Running {
             stage: self,
             context: self.spans.as_ref().map(|spans| spans.start(&request)),
@@ -187,7 +187,7 @@ impl Stage {
 }
 
 impl Proxy for Stage {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.run(request).boxed()
     }
 }

@@ -17,7 +17,7 @@ tokio::task_local! {
 struct Known(NextProxy);
 
 impl Proxy for Known {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         let underway = Underway {
             deadline: request.deadline,
             connecting: Step::default(),

@@ -93,7 +93,7 @@ fn format_schema_error(error: &ValidationError<'_>) -> String {
 }
 
 impl Validation {
-    async fn run(&self, mut request: Request) -> Result<Answer, CallError> {
+    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         let body = request.body.read(request.deadline).await?;
         let schema = self.schema.clone();
         let checking = with_json_tree(body, move |body| schema.rejection(body));
@@ -236,7 +236,7 @@ fn quoted(text: &str) -> String {
 }
 
 impl Proxy for Validation {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.run(request).boxed()
     }
 }

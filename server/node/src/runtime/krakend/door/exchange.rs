@@ -19,7 +19,7 @@ use crate::runtime::krakend::live::{InFlight, Live, UpstreamBody};
 const CLIENT_GONE: u16 = 499;
 
 /// The answer's body: from the gateway, or the front door's own words.
-pub(crate) type DoorBody = Either<TrackedBody, Full<Bytes>>;
+pub(crate) type DoorBody = Either<Box<TrackedBody>, Full<Bytes>>;
 
 /// Counts one request when it is dropped, or when [`Exchange::finish`] is called.
 pub(super) struct Exchange {

@@ -113,7 +113,7 @@ fn from_upstream(
     exchange.answered(parts.status);
     let copying = theirs.map(|it| it.answered(parts.status, &parts.headers));
     let body = TrackedBody::new(body, exchange, in_flight, copying);
-    Response::from_parts(parts, Either::Left(body))
+    Response::from_parts(parts, Either::Left(Box::new(body)))
 }
 
 fn failed(exchange: &mut Exchange, error: &ExchangeError) -> Response<DoorBody> {

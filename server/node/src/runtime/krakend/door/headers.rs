@@ -1,21 +1,28 @@
 //! Headers that belong to one connection and not to the message.
 
-use http::header::{CONNECTION, EXPECT, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    CONNECTION, EXPECT, PROXY_AUTHENTICATE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::secure::FORWARDED_PROTO;
 
 pub(crate) const CLIENT_ADDRESS: &str = "x-krakend-node-client";
-const HOP_BY_HOP: [HeaderName; 5] = [CONNECTION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
-const OLD_HOP_BY_HOP: [&str; 3] = ["keep-alive", "proxy-connection", "proxy-authenticate"];
+static HOP_BY_HOP: [HeaderName; 8] = [
+    CONNECTION,
+    TE,
+    TRAILER,
+    TRANSFER_ENCODING,
+    UPGRADE,
+    PROXY_AUTHENTICATE,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("proxy-connection"),
+];
 
 /// Takes away what RFC 9110 (7.6.1) does not let an intermediary pass on.
 pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     krakend_gateway::remove_connection_options(headers);
-    for name in &HOP_BY_HOP {
-        headers.remove(name);
-    }
-    for name in OLD_HOP_BY_HOP {
+    while let Some(name) = headers.keys().find(|it| HOP_BY_HOP.contains(it)).cloned() {
         headers.remove(name);
     }
 }
