@@ -24,6 +24,8 @@ pub struct EndpointImpact {
     pub backends_changed: bool,
     /// Its cache may be cold on a switched node.
     pub has_cache: bool,
+    /// After the change it has one backend and responds with that backend's status, so its own statuses show every failed call.
+    pub mirrors_backend_status: bool,
     /// The URL patterns of its backends, before and after.
     pub backends: Vec<String>,
     /// Those of them that it calls no more.
@@ -44,6 +46,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     limit_changed: true,
     backends_changed: true,
     has_cache: false,
+    mirrors_backend_status: false,
     backends: Vec::new(),
     former_backends: Vec::new(),
     added_backends: Vec::new(),

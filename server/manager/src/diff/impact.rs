@@ -119,6 +119,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
             backends_changed: of_root.backends_changed
                 || !equal(&before["backend"], &after["backend"]),
             has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
+            mirrors_backend_status: mirrors_backend_status(after),
             former_backends: former.cloned().collect(),
             added_backends: added.cloned().collect(),
             backends: [old_patterns, new_patterns].concat(),
@@ -176,6 +177,18 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
 
 pub(super) fn backends(endpoint: &Value) -> impl Iterator<Item = &Value> {
     endpoint["backend"].as_array().into_iter().flatten()
+}
+
+/// Other endpoints respond with 500, a partial 200 or static data to a backend's 4xx.
+pub(super) fn mirrors_backend_status(endpoint: &Value) -> bool {
+    let Some([backend]) = endpoint["backend"].as_array().map(Vec::as_slice) else {
+        return false;
+    };
+    let options = &backend["extra_config"]["backend/http"];
+    let returns_status =
+        options["return_error_code"] == true && options["return_error_details"].is_null();
+    (endpoint["output_encoding"] == "no-op" || returns_status)
+        && endpoint["extra_config"]["proxy"]["static"].is_null()
 }
 
 fn url_patterns(endpoint: &Value) -> Vec<String> {
@@ -376,5 +389,33 @@ mod tests {
         let found = &found[&("/a/{id}".into(), "GET".into())];
         assert_eq!(found.former_backends, ["/a/{id}"]);
         assert_eq!(found.added_backends, ["/v2/{id}"]);
+    }
+
+    #[test]
+    fn only_a_single_backend_without_a_fallback_is_mirrored() {
+        let backend = |options: Value| json!({"extra_config": {"backend/http": options}});
+        let with_code = backend(json!({"return_error_code": true}));
+        let with_details = backend(json!({"return_error_code": true, "return_error_details": "a"}));
+        let fallback = json!({"proxy": {"static": {"strategy": "errored"}}});
+        for (mut endpoint, expected) in [
+            (json!({"backend": [with_code]}), true),
+            (json!({"backend": [{}], "output_encoding": "no-op"}), true),
+            (json!({"backend": [{}]}), false),
+            (json!({"backend": [with_code, with_code]}), false),
+            (json!({"backend": [with_details]}), false),
+            (
+                json!({"backend": [with_code], "extra_config": fallback}),
+                false,
+            ),
+        ] {
+            endpoint["endpoint"] = json!("/a");
+            let found = impact(
+                &json!({}),
+                &json!({"endpoints": [endpoint]}),
+                Change::Version,
+            );
+            let found = &found.0[&("/a".into(), "GET".into())];
+            assert_eq!(found.mirrors_backend_status, expected, "{endpoint}");
+        }
     }
 }

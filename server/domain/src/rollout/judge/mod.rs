@@ -210,7 +210,9 @@ fn find(
     let mut of_nodes = vec![processes::crashes(case)];
     if is_same_engine {
         // An endpoint with several backends responds with 200 although one of them fails.
-        backends.retain(|it| !volume::has_usual_failures(it, totals));
+        backends.retain(|it| {
+            !it.is_mirrored_by_callers(case) && !volume::has_usual_failures(it, totals)
+        });
         let all = Subject::AllBackends;
         statuses::errors(case, &backends, &statuses::failed_calls, all, &mut findings);
         of_nodes.push(processes::memory(case));

@@ -232,6 +232,12 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
                 is_expected,
             );
         }
+        // A mistyped `url_pattern` cannot be told from a lookup that seldom finds anything.
+        let new = target.failures(&passed_on).new_total();
+        if impact.is_added && mostly_fails(new, MIN_BASELINE) {
+            let of = target.subject.clone();
+            findings.notes.push(Note::NoBaseline { of, new });
+        }
         if !is_expected && !is_fix && !impact.is_added && !impact.has_cache {
             pooled.add(&all);
             pooled_targets += 1;

@@ -171,6 +171,14 @@ impl<'a> Target<'a> {
         matches!(&self.subject, Subject::Endpoint { path, .. } if path == NO_ROUTE)
     }
 
+    /// Whether the callers of this backend respond with its statuses. A 404 then counts as a failed call with `return_error_code`
+    /// and not with `no-op`, although clients get the same response.
+    pub fn is_mirrored_by_callers(&self, case: &Case<'_>) -> bool {
+        let callers = self.endpoints.iter().map(|it| case.impact.of(it.0, it.1));
+        let mut callers = callers.filter(|it| !it.is_removed).peekable();
+        callers.peek().is_some() && callers.all(|it| it.mirrors_backend_status)
+    }
+
     pub fn has_retired_requests(&self) -> bool {
         !self.retired.is_empty()
     }

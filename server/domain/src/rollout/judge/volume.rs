@@ -82,7 +82,9 @@ fn has_fewer_calls(backend: &Target<'_>, totals: &Statistics<'_>) -> bool {
 
 /// A request is counted when it ends. So a changed endpoint that hangs shows only as missing responses, until its timeout.
 pub(super) fn is_starved(endpoint: &Target<'_>, totals: &Statistics<'_>) -> bool {
-    if !endpoint.impact.is_changed || endpoint.impact.is_removed {
+    // The gateway responds to preflights itself. Those of a removed endpoint move to another route.
+    let is_preflight = endpoint.endpoints.iter().all(|it| it.1 == "OPTIONS");
+    if !endpoint.impact.is_changed || endpoint.impact.is_removed || is_preflight {
         return false;
     }
     let Rates { new, baselines } = rates(&endpoint.statistics, &responses, totals);

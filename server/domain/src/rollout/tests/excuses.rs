@@ -341,3 +341,22 @@ fn a_new_token_check_may_reject_only_requests_that_used_to_succeed() {
         }
     }
 }
+
+#[test]
+fn a_status_that_clients_get_is_judged_at_the_endpoint_and_not_as_a_failed_call() {
+    for (is_mirrored, status, phase) in [
+        (true, 404, Phase::Complete),
+        (true, 500, Phase::RolledBack),
+        (false, 404, Phase::RolledBack),
+    ] {
+        let traffic = [(404, 0), (status, 40)].map(|(status, backend_errors)| Traffic {
+            backend_errors,
+            ..Traffic::of(&[("/orders", 200, 160), ("/orders", status, 40)])
+        });
+        let mut impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
+        let orders = impact.0.entry(("/orders".into(), "GET".into()));
+        orders.or_default().mirrors_backend_status = is_mirrored;
+        let found = outcome(impact, JudgeOptions::default(), traffic);
+        assert_eq!(found, phase, "{is_mirrored}, {status}");
+    }
+}
