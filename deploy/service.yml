@@ -90,7 +90,7 @@ seed: 192.168.1.100:7000
 # Memory for the buffers of all requests; beyond it they get 503. Default: this, or a third of a container's memory if that is less.
 #max_buffer_bytes: 536870912
 
-# Seconds for which a client may read nothing of its response.
+# Seconds for which a client may read nothing of its response, or send nothing of its body.
 #send_timeout_s: 60
 
 # Addresses or networks of the load balancers that speak the PROXY protocol. Default: none.

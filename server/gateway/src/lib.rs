@@ -11,6 +11,7 @@ mod body_buffer;
 mod config;
 mod cores;
 mod engine;
+mod error_chain;
 mod header_values;
 mod http1;
 mod json;

@@ -398,3 +398,26 @@ async fn a_long_request_outlasts_the_drain_timeout_and_two_versions() {
         running.runtime.shutdown(Duration::from_secs(2)).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_stalls_in_its_body_gets_408_and_loses_its_connection() {
+    for kind in gateways() {
+        let backend = Backend::start().await;
+        let running = Running::start_with(kind, |options| {
+            options.connection_limits.send_timeout = Duration::from_millis(300);
+        })
+        .await;
+        let document = backend.document_with("v0", json!({"timeout": "1h"}));
+        running.runtime.apply(&document).await.expect("applied");
+        let connecting = TcpStream::connect(running.runtime.local_addr());
+        let mut stream = connecting.await.expect("connected");
+        let request = b"POST /send HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nab";
+        stream.write_all(request).await.expect("written");
+        let mut response = String::new();
+        let reading = stream.read_to_string(&mut response);
+        let closed = tokio::time::timeout(Duration::from_secs(30), reading).await;
+        closed.expect("closed in time").expect("read");
+        assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+        running.runtime.shutdown(Duration::from_secs(2)).await;
+    }
+}

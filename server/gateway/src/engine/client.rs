@@ -39,6 +39,7 @@ use crate::config::Transport;
 use crate::layers::Exchanges;
 use crate::layers::qos_http_cache::BackendCache;
 use crate::memory_budget::{BudgetError, ExceededLimit};
+use crate::server::RequestBodyTimeoutError;
 use crate::tls::Stamps;
 
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
@@ -60,6 +61,8 @@ pub enum CallError {
     BadHandshake,
     #[error("the request body is too large to process: {0}")]
     BodyTooLarge(ExceededLimit),
+    #[error("{}", RequestBodyTimeoutError)]
+    RequestBodyTimeout,
     #[error("the backend's response is too large to process: {0}; no-op endpoints have no limit")]
     ResponseTooLarge(ExceededLimit),
     #[error("the response is nested more than {0} levels deep, which only JSON output allows")]
@@ -115,6 +118,7 @@ impl CallError {
     pub fn limit_status(&self) -> Option<StatusCode> {
         match self {
             Self::BodyTooLarge(_) => Some(StatusCode::PAYLOAD_TOO_LARGE),
+            Self::RequestBodyTimeout => Some(StatusCode::REQUEST_TIMEOUT),
             Self::Overloaded => Some(StatusCode::SERVICE_UNAVAILABLE),
             Self::Several(errors) => errors.iter().find_map(Self::limit_status),
             _ => None,

@@ -16,8 +16,9 @@ use super::body::{Body, ClientBody};
 use super::client::CallError;
 use super::exchange::{NextResponder, Responder, Visit};
 use super::render;
+use crate::error_chain::find_cause;
 use crate::memory_budget::ExceededLimit;
-use crate::server::Incoming;
+use crate::server::{Incoming, RequestBodyTimeoutError};
 
 struct PayloadLimit {
     limit: ExceededLimit,
@@ -47,24 +48,20 @@ pub fn wrap(max_bytes: u64, next: NextResponder) -> NextResponder {
     Arc::new(PayloadLimit { limit, next })
 }
 
-/// Turns an error that the limit has caused into [`CallError::BodyTooLarge`], so that no backend is blamed for it.
+/// Recognises an error that this limit or a stalled upload has caused, so that no backend is blamed for it.
 pub fn attribute(error: CallError) -> CallError {
-    let mut cause: Option<&(dyn Error + 'static)> = match &error {
-        CallError::Body(cause) => Some(&**cause),
-        CallError::Exchange(cause) => Some(cause),
-        _ => None,
+    let cause: &(dyn Error + 'static) = match &error {
+        CallError::Body(cause) => &**cause,
+        CallError::Exchange(cause) => cause,
+        _ => return error,
     };
-    while let Some(current) = cause {
-        if let Some(PayloadTooLargeError(limit)) = current.downcast_ref() {
-            return CallError::BodyTooLarge(*limit);
-        }
-        // The `source` of an `io::Error` skips the error that it wraps.
-        cause = match current.downcast_ref::<io::Error>() {
-            Some(wrapper) => wrapper.get_ref().map(|it| it as &(dyn Error + 'static)),
-            None => current.source(),
-        };
+    if let Some(PayloadTooLargeError(limit)) = find_cause(cause) {
+        CallError::BodyTooLarge(*limit)
+    } else if find_cause::<RequestBodyTimeoutError>(cause).is_some() {
+        CallError::RequestBodyTimeout
+    } else {
+        error
     }
-    error
 }
 
 impl Responder for PayloadLimit {

@@ -190,6 +190,7 @@ impl EndpointResponder {
         let is_public = matches!(
             error,
             CallError::BodyTooLarge(_)
+                | CallError::RequestBodyTimeout
                 | CallError::ResponseTooLarge(_)
                 | CallError::ResponseTooDeep(_)
                 | CallError::Overloaded

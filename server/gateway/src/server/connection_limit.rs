@@ -32,7 +32,7 @@ const NO_PROXY_HEADER: &str =
 pub struct ConnectionLimits {
     /// Client connections that are served at once.
     pub max_connections: usize,
-    /// For how long a client may take nothing of its response.
+    /// For how long a client may read nothing of its response, or send nothing of a body that is awaited.
     pub send_timeout: Duration,
 }
 

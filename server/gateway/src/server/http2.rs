@@ -22,6 +22,8 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::activity::Busy;
 use super::connection::{Client, Signals, drive, is_endless};
+use super::http2_body::Http2RequestBody;
+use super::incoming::BodyDeadlines;
 use super::{Handler, Incoming, Port};
 use crate::memory_budget::Reservation;
 
@@ -104,8 +106,9 @@ async fn respond<H: Handler>(
         if body.is_end_stream() {
             return Incoming::Nothing;
         }
-        let limit = client.let_in.limits.request;
-        Incoming::Http2(body, limit.map(|limit| Box::pin(tokio::time::sleep(limit))))
+        let read_deadline = client.let_in.limits.request.map(|it| Instant::now() + it);
+        let deadlines = BodyDeadlines::new(read_deadline, client.send_timeout);
+        Incoming::Wrapped(Box::new(Http2RequestBody::new(body, deadlines)))
     });
     name_host(&mut request);
     join_cookies(&mut request);

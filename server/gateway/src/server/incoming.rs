@@ -3,14 +3,15 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use tokio::time::Sleep;
+use tokio::time::Instant;
 
 use crate::http1::Upload;
 
-/// An adapter around a client's body.
+/// An HTTP/2 body, or an adapter around a client's body.
 pub trait WrappedBody:
     Body<Data = Bytes, Error = io::Error> + std::fmt::Debug + Send + Sync + Unpin
 {
@@ -27,8 +28,6 @@ pub enum Incoming {
     /// There is none.
     Nothing,
     Http1(Upload),
-    /// With the moment when all of it must have come.
-    Http2(hyper::body::Incoming, Option<Pin<Box<Sleep>>>),
     Wrapped(Box<dyn WrappedBody>),
 }
 
@@ -44,14 +43,6 @@ impl Body for Incoming {
             Incoming::Nothing => Poll::Ready(None),
             Incoming::Http1(upload) => Pin::new(upload).poll_frame(cx),
             Incoming::Wrapped(body) => Pin::new(body).poll_frame(cx),
-            Incoming::Http2(body, until) => {
-                let frame = Pin::new(body).poll_frame(cx).map_err(io::Error::other);
-                let until = until.as_mut().filter(|_| frame.is_pending());
-                match until.map(|until| until.as_mut().poll(cx)) {
-                    Some(Poll::Ready(())) => Poll::Ready(Some(Err(late_body()))),
-                    _ => frame,
-                }
-            }
         }
     }
 
@@ -59,7 +50,6 @@ impl Body for Incoming {
         match self {
             Incoming::Nothing => true,
             Incoming::Http1(upload) => upload.is_end_stream(),
-            Incoming::Http2(body, _) => body.is_end_stream(),
             Incoming::Wrapped(body) => body.is_end_stream(),
         }
     }
@@ -68,14 +58,48 @@ impl Body for Incoming {
         match self {
             Incoming::Nothing => SizeHint::with_exact(0),
             Incoming::Http1(upload) => upload.size_hint(),
-            Incoming::Http2(body, _) => body.size_hint(),
             Incoming::Wrapped(body) => body.size_hint(),
         }
     }
 }
 
-/// What whoever reads a body hears when `read_timeout` has passed.
-pub(super) fn late_body() -> io::Error {
-    let what = "the client took too long for its body";
-    io::Error::new(io::ErrorKind::TimedOut, what)
+/// The client has exceeded `read_timeout`, or has stopped in the middle of its body.
+#[derive(Debug, thiserror::Error)]
+#[error("the client took too long to send the request body")]
+pub struct RequestBodyTimeoutError;
+
+impl From<RequestBodyTimeoutError> for io::Error {
+    fn from(error: RequestBodyTimeoutError) -> Self {
+        io::Error::new(io::ErrorKind::TimedOut, error)
+    }
+}
+
+/// The deadlines for a request body. A stall counts only while the body's reader waits, so a slow backend is not blamed on the client.
+#[derive(Debug)]
+pub(super) struct BodyDeadlines {
+    /// The end of `read_timeout`.
+    read_deadline: Option<Instant>,
+    stall_timeout: Duration,
+    stall_deadline: Option<Instant>,
+}
+
+impl BodyDeadlines {
+    pub(super) fn new(read_deadline: Option<Instant>, stall_timeout: Duration) -> Self {
+        Self {
+            read_deadline,
+            stall_timeout,
+            stall_deadline: None,
+        }
+    }
+
+    /// When the data that is awaited now must have arrived.
+    pub(super) fn next(&mut self) -> Instant {
+        let begin = || Instant::now() + self.stall_timeout;
+        let stalled = *self.stall_deadline.get_or_insert_with(begin);
+        self.read_deadline.map_or(stalled, |it| it.min(stalled))
+    }
+
+    pub(super) fn record_progress(&mut self) {
+        self.stall_deadline = None;
+    }
 }

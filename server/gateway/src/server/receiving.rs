@@ -3,13 +3,11 @@
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::Instant;
 
-use super::incoming::{Incoming, late_body};
+use super::incoming::{BodyDeadlines, Incoming, RequestBodyTimeoutError};
 use super::session::Session;
 use crate::http1::{self, Feed, Length, RequestHead};
 
@@ -18,24 +16,22 @@ const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 const MOST_AHEAD: usize = 64 * 1024;
 /// What is read of a body that nobody wants, so that the connection can go on. As in Go.
 const MOST_SKIPPED: u64 = 256 * 1024;
-const SKIPPED_WITHIN: Duration = Duration::from_secs(75);
 
 pub(super) struct Receiving {
     length: Length,
     /// `None` when the reader has everything, or an error.
     feed: Option<Feed>,
     awaits_continue: bool,
-    /// When all of it must have come.
-    until: Option<Instant>,
+    deadlines: BodyDeadlines,
 }
 
 impl Receiving {
-    pub(super) fn new(head: &RequestHead, until: Option<Instant>) -> (Self, Incoming) {
+    pub(super) fn new(head: &RequestHead, deadlines: BodyDeadlines) -> (Self, Incoming) {
         let mut receiving = Self {
             length: head.length,
             feed: None,
             awaits_continue: head.awaits_continue,
-            until,
+            deadlines,
         };
         if receiving.length.is_over() {
             return (receiving, Incoming::Nothing);
@@ -62,9 +58,12 @@ impl Receiving {
         ready!(Pin::new(&mut session.stream).poll_flush(cx))?;
         let piece = match self.poll_piece(session, cx) {
             Poll::Ready(piece) => piece,
-            Poll::Pending if session.is_late(self.until, cx) => Err(late_body()),
+            Poll::Pending if session.is_late(Some(self.deadlines.next()), cx) => {
+                Err(RequestBodyTimeoutError.into())
+            }
             Poll::Pending => return Poll::Pending,
         };
+        self.deadlines.record_progress();
         let Some(feed) = &self.feed else {
             return Poll::Pending;
         };
@@ -126,20 +125,17 @@ impl Receiving {
         self.length.left().is_some_and(|left| left <= MOST_SKIPPED)
     }
 
-    /// Reads the rest for nobody.
+    /// Discards the rest of the body. Progress does not extend the deadline for that.
     pub(super) fn poll_skip<S: AsyncRead + Unpin>(
         &mut self,
         session: &mut Session<S>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         while !self.length.is_over() {
-            let until = *self
-                .until
-                .get_or_insert_with(|| Instant::now() + SKIPPED_WITHIN);
             match self.poll_piece(session, cx) {
                 Poll::Ready(piece) => drop(piece?),
-                Poll::Pending if session.is_late(Some(until), cx) => {
-                    return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+                Poll::Pending if session.is_late(Some(self.deadlines.next()), cx) => {
+                    return Poll::Ready(Err(RequestBodyTimeoutError.into()));
                 }
                 Poll::Pending => return Poll::Pending,
             }

@@ -17,6 +17,7 @@ use super::Handler;
 use super::activity::Activity;
 use super::connection::{Client, is_endless};
 use super::half_close::HalfCloseProbe;
+use super::incoming::BodyDeadlines;
 use super::receiving::Receiving;
 use super::settings::Port;
 use super::upgrade::{OnUpgrade, UpgradeTask};
@@ -206,7 +207,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let began = self.began.take();
         let request_until = self.limits.request;
         let request_until = request_until.map(|limit| began.unwrap_or_else(Instant::now) + limit);
-        let (mut receiving, body) = Receiving::new(&head, request_until);
+        let body_deadlines = BodyDeadlines::new(request_until, client.send_timeout);
+        let (mut receiving, body) = Receiving::new(&head, body_deadlines);
         let (method, version) = (head.parts.method.clone(), head.parts.version);
         let mut answering = pin!(client.answer(Request::from_parts(head.parts, body)));
         let mut probe = HalfCloseProbe::default();

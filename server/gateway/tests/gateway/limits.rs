@@ -192,7 +192,7 @@ async fn a_slow_body_over_http2_ends_alone() {
         sender.send_request(request).await.unwrap().status()
     };
     let began = Instant::now();
-    assert_eq!(ask(false).await, 500);
+    assert_eq!(ask(false).await, 408);
     let took = began.elapsed();
     assert!(took >= LIMIT / 2 && took < LIMIT * 40, "{took:?}");
     assert_eq!(ask(true).await, 200);

@@ -40,6 +40,7 @@ mod together;
 mod tokens;
 mod told_errors;
 mod traces;
+mod uploads;
 mod version_4;
 mod websockets;
 mod wildcards;

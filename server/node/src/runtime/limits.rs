@@ -26,7 +26,7 @@ pub struct LimitSettings {
     /// Memory for the buffers of all requests [default: 536870912, at most a third of a container's memory]
     #[arg(long, value_name = "BYTES", env = "KRAKEND_NODE_MAX_BUFFER_BYTES")]
     pub max_buffer_bytes: Option<NonZeroUsize>,
-    /// Seconds for which a client may read nothing of its response [default: 60]
+    /// Seconds for which a client may read nothing of its response, or send nothing of its body [default: 60]
     #[arg(long, value_name = "SECONDS", env = "KRAKEND_NODE_SEND_TIMEOUT_S")]
     pub send_timeout_s: Option<NonZeroU32>,
 }

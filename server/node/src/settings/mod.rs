@@ -155,7 +155,7 @@ pub struct Partial {
     /// Memory for the buffers of all requests; beyond it they get 503 [default: 536870912, at most a third of a container's memory]
     #[arg(long, value_name = "BYTES")]
     pub max_buffer_bytes: Option<NonZeroUsize>,
-    /// Seconds for which a client may read nothing of its response [default: 60]
+    /// Seconds for which a client may read nothing of its response, or send nothing of its body [default: 60]
     #[arg(long, value_name = "SECONDS")]
     pub send_timeout_s: Option<NonZeroU32>,
     /// Addresses or networks of the load balancers that speak the PROXY protocol, such as 10.0.0.0/8 [default: none]

@@ -16,6 +16,8 @@ use super::connect::Connector;
 use super::line::{Address, Answering, Failed, Line};
 use crate::config::Transport;
 use crate::cores;
+use crate::error_chain::find_cause;
+use crate::server::RequestBodyTimeoutError;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -56,6 +58,11 @@ impl ExchangeError {
     /// Whether the other end has seen nothing of the request.
     pub fn is_unsent(&self) -> bool {
         !matches!(self, Self::Broken(_) | Self::Stale(_))
+    }
+
+    /// Whether the cause is the client, which has not sent its body in time.
+    pub fn is_request_body_timeout(&self) -> bool {
+        find_cause::<RequestBodyTimeoutError>(self).is_some()
     }
 }
 

@@ -120,6 +120,10 @@ fn failed(exchange: &mut Exchange, error: &ExchangeError) -> Response<DoorBody> 
     if error.is_unsent() {
         return retry_later(exchange, "the gateway is restarting");
     }
+    if error.is_request_body_timeout() {
+        let message = "the client took too long to send the request body";
+        return own_answer(exchange, StatusCode::REQUEST_TIMEOUT, message);
+    }
     tracing::warn!(target: "gateway", error = error as &dyn std::error::Error, "the gateway aborted a request");
     own_answer(
         exchange,

@@ -1,0 +1,66 @@
+//! The body of a request over HTTP/2, with the deadlines and the completeness check that hyper lacks.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, SizeHint};
+use tokio::time::{Sleep, sleep_until};
+
+use super::incoming::{BodyDeadlines, RequestBodyTimeoutError};
+
+#[derive(Debug)]
+pub(super) struct Http2RequestBody {
+    inner: hyper::body::Incoming,
+    deadlines: BodyDeadlines,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl Http2RequestBody {
+    pub(super) fn new(inner: hyper::body::Incoming, deadlines: BodyDeadlines) -> Self {
+        Self {
+            inner,
+            deadlines,
+            timer: None,
+        }
+    }
+
+    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let deadline = self.deadlines.next();
+        let timer = &mut self.timer;
+        let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        timer.as_mut().reset(deadline);
+        timer.as_mut().poll(cx)
+    }
+}
+
+impl Body for Http2RequestBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(cx) else {
+            ready!(self.poll_deadline(cx));
+            return Poll::Ready(Some(Err(RequestBodyTimeoutError.into())));
+        };
+        self.deadlines.record_progress();
+        // hyper ends a body normally on RST_STREAM with NO_ERROR, and the backend would take the truncated upload for a whole one.
+        if frame.is_none() && !self.inner.is_end_stream() {
+            let message = "the client reset the stream before the end of the request body";
+            return Poll::Ready(Some(Err(io::Error::other(message))));
+        }
+        Poll::Ready(frame).map_err(io::Error::other)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}

@@ -1,0 +1,115 @@
+//! Request bodies that stall, trickle, or are abandoned.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use http_body_util::StreamBody;
+use hyper::Request;
+use hyper::body::Frame;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use krakend_gateway::ConnectionLimits;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+
+use crate::raw::{self, read_head, read_to_end, status};
+use crate::support::*;
+
+const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n";
+
+/// Its backend responds once it has the whole chunked body, which ends with an empty line as a head does.
+async fn gateway(send_timeout: Duration, extra_config: Value) -> Gateway {
+    let backend = raw::backend(|mut stream| async move {
+        read_head(&mut stream).await;
+        if read_head(&mut stream).await.is_some() {
+            let response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
+            let _ = stream.write_all(response).await;
+        }
+    });
+    let limits = ConnectionLimits {
+        send_timeout,
+        ..ConnectionLimits::DEFAULT
+    };
+    let endpoint = json!({"method": "POST", "timeout": "1h", "extra_config": extra_config});
+    Gateway::with_limits(limits, &json!({"use_h2c": true}), backend.await, endpoint)
+}
+
+#[tokio::test]
+async fn a_stalled_body_gets_408_over_both_protocols_whether_it_is_streamed_or_buffered() {
+    let schema = json!({"validation/json-schema": {"type": "object"}});
+    for extra_config in [json!({}), schema] {
+        let gateway = gateway(Duration::from_millis(300), extra_config.clone()).await;
+        let mut client = gateway.write(&format!("{POST}\r\nab")).await;
+        assert_eq!(
+            status(&read_to_end(&mut client).await),
+            408,
+            "{extra_config}"
+        );
+
+        let io = TokioIo::new(gateway.write("").await);
+        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let first = Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"ab")));
+        let body = StreamBody::new(stream::iter([first]).chain(stream::pending()));
+        let response = sender.send_request(Request::post("http://x/a").body(body).unwrap());
+        let response = tokio::time::timeout(raw::PATIENCE, response).await;
+        assert_eq!(response.unwrap().unwrap().status(), 408, "{extra_config}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_that_keeps_coming_outlasts_the_send_timeout() {
+    let gateway = gateway(Duration::from_secs(3), json!({})).await;
+    let mut client = gateway
+        .write(&format!("{POST}Connection: close\r\n\r\n"))
+        .await;
+    for _ in 0..10 {
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        client.write_all(b"a").await.unwrap();
+    }
+    assert_eq!(status(&read_to_end(&mut client).await), 200);
+}
+
+/// hyper's client cannot choose the code of a reset, so the frames are written by hand.
+async fn write_frame(client: &mut TcpStream, kind: u8, flags: u8, stream_id: u8, payload: &[u8]) {
+    let header = [0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream_id];
+    client
+        .write_all(&[&header, payload].concat())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn an_http2_upload_that_is_reset_without_an_error_does_not_arrive_as_complete() {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const END_HEADERS: u8 = 4;
+    /// `POST http://x/a` in HPACK.
+    const REQUEST_HEAD: &[u8] = b"\x83\x86\x04\x02/a\x01\x01x";
+    let (accepted, mut connections) = mpsc::unbounded_channel();
+    let backend = raw::backend(move |stream| {
+        accepted.send(stream).unwrap();
+        std::future::ready(())
+    });
+    let endpoint = json!({"method": "POST", "timeout": "1h", "output_encoding": "no-op"});
+    let root = json!({"use_h2c": true});
+    let gateway = Gateway::with_limits(ConnectionLimits::DEFAULT, &root, backend.await, endpoint);
+
+    let mut client = gateway.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+    write_frame(&mut client, SETTINGS, 0, 0, b"").await;
+    write_frame(&mut client, HEADERS, END_HEADERS, 1, REQUEST_HEAD).await;
+    write_frame(&mut client, DATA, 0, 1, b"ab").await;
+    let mut upstream = connections.recv().await.unwrap();
+    read_head(&mut upstream).await.unwrap();
+    let mut chunk = [0; 7];
+    upstream.read_exact(&mut chunk).await.unwrap();
+    assert_eq!(&chunk, b"2\r\nab\r\n");
+    write_frame(&mut client, RST_STREAM, 0, 1, &[0; 4]).await;
+    assert_eq!(read_to_end(&mut upstream).await, "");
+}
