@@ -83,13 +83,27 @@ impl Inner {
             rt::sleep(STEP_EVERY).await;
             found = self.probe(&others).await.0;
         }
-        let other = found
-            .into_values()
-            .find_map(|(peer, it)| it.group_id.filter(|id| *id != ours).map(|id| (peer, id)));
-        match other {
-            Some((peer, theirs)) => Err(FormError::OtherGroup { ours, theirs, peer }),
+        match self.groups_of(&found).find(|(_, id)| *id != ours) {
+            Some((peer, theirs)) => Err(FormError::OtherGroup {
+                ours,
+                theirs,
+                peer: peer.into(),
+            }),
             None => Ok(()),
         }
+    }
+
+    /// The address and group of each peer that has a group. A group that this manager's own has replaced, by a restore or a
+    /// recovery, is left out: its members have to stop, and must not stop their successor by running when it starts.
+    fn groups_of<'a>(&self, found: &'a Found) -> impl Iterator<Item = (&'a str, Uuid)> + use<'a> {
+        let replaced: Vec<Uuid> = {
+            let current = self.shared.read();
+            current.state.lineage().map(|it| it.group_id).collect()
+        };
+        found
+            .values()
+            .filter_map(|(peer, reply)| Some((peer.as_str(), reply.group_id?)))
+            .filter(move |(_, group)| !replaced.contains(group))
     }
 
     async fn step(&self, peers: &[String], expect: usize) -> Result<Step, FormError> {
@@ -105,10 +119,8 @@ impl Inner {
         }
         let seen = self.local.identity();
         let (found, missing) = self.probe(&others).await;
-        if let Some((peer, theirs)) = found
-            .values()
-            .find_map(|(peer, it)| it.group_id.map(|id| (peer, id)))
-        {
+        let group = self.groups_of(&found).next();
+        if let Some((peer, theirs)) = group {
             return self.meet_group(peer, theirs).await;
         }
         if expect <= 1 {

@@ -249,7 +249,10 @@ async fn old_members_are_refused_by_name(managers: &mut [Manager], peers: &[Stri
         };
         assert_eq!(*theirs, new);
     }
-    let alone = managers[2].handle();
+    // They are still running, and the recovered manager can be restarted beside them.
+    managers[2].crash().await;
+    let alone = managers[2].start().await;
+    alone.form(peers, 3).await.unwrap();
     let written = propose(&alone, write(33)).await;
     applied(&alone, written.index).await;
     assert_eq!(alone.status().members.len(), 1);
