@@ -11,6 +11,7 @@ use hyper::body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
 use super::client::{AnswerBody, CallError};
+use super::failover::LazyBody;
 use super::gzip::GzipBody;
 use super::payload_limit;
 use crate::body_buffer::{ReadBodyError, read_body};
@@ -262,6 +263,8 @@ pub enum ClientBody {
     Full(Option<Bytes>),
     /// The client's body as it comes.
     Stream(Incoming),
+    /// A streamed body that another host may still get.
+    Retryable(Box<LazyBody>),
 }
 
 impl From<Incoming> for ClientBody {
@@ -292,15 +295,12 @@ impl ClientBody {
         let bytes = match std::mem::replace(self, ClientBody::Empty) {
             ClientBody::Empty => Bytes::new(),
             ClientBody::Full(bytes) => bytes.unwrap_or_default(),
-            ClientBody::Stream(body) => {
-                let read = tokio::time::timeout_at(deadline, read_body(body)).await;
-                read.map_err(|_| CallError::Timeout)?
-                    .map_err(|error| match error {
-                        ReadBodyError::Budget(error) => CallError::from_request_budget(error),
-                        ReadBodyError::Read(error) => {
-                            payload_limit::attribute(CallError::Body(error))
-                        }
-                    })?
+            ClientBody::Stream(body) => read_until(body, deadline).await?,
+            ClientBody::Retryable(body) => {
+                let shared = body.shared();
+                let bytes = read_until(Incoming::Wrapped(body), deadline).await?;
+                shared.store(bytes.clone());
+                bytes
             }
         };
         *self = ClientBody::full(bytes.clone());
@@ -311,9 +311,20 @@ impl ClientBody {
     pub fn copy(&self) -> Self {
         match self {
             ClientBody::Full(bytes) => ClientBody::Full(bytes.clone()),
-            ClientBody::Empty | ClientBody::Stream(_) => ClientBody::Empty,
+            ClientBody::Empty | ClientBody::Stream(_) | ClientBody::Retryable(_) => {
+                ClientBody::Empty
+            }
         }
     }
+}
+
+async fn read_until(body: Incoming, deadline: tokio::time::Instant) -> Result<Bytes, CallError> {
+    let read = tokio::time::timeout_at(deadline, read_body(body)).await;
+    read.map_err(|_| CallError::Timeout)?
+        .map_err(|error| match error {
+            ReadBodyError::Budget(error) => CallError::from_request_budget(error),
+            ReadBodyError::Read(error) => payload_limit::attribute(CallError::Body(error)),
+        })
 }
 
 impl hyper::body::Body for ClientBody {
@@ -330,6 +341,7 @@ impl hyper::body::Body for ClientBody {
                 Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))))
             }
             ClientBody::Stream(inner) => Pin::new(inner).poll_frame(cx),
+            ClientBody::Retryable(inner) => Pin::new(inner).poll_frame(cx),
         }
     }
 
@@ -338,6 +350,7 @@ impl hyper::body::Body for ClientBody {
             ClientBody::Empty => true,
             ClientBody::Full(bytes) => bytes.is_none(),
             ClientBody::Stream(inner) => inner.is_end_stream(),
+            ClientBody::Retryable(inner) => inner.is_end_stream(),
         }
     }
 
@@ -348,6 +361,7 @@ impl hyper::body::Body for ClientBody {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64)
             }
             ClientBody::Stream(inner) => inner.size_hint(),
+            ClientBody::Retryable(inner) => inner.size_hint(),
         }
     }
 }

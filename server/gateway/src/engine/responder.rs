@@ -95,10 +95,11 @@ impl EndpointResponder {
             Ok(answer) => answer,
             Err(error) => return self.fail(&error),
         };
-        if let Some(handshake) =
-            handshake.filter(|_| answer.status == StatusCode::SWITCHING_PROTOCOLS)
-        {
-            return self.switch_protocols(*handshake, answer);
+        if answer.status == StatusCode::SWITCHING_PROTOCOLS {
+            return match handshake {
+                Some(handshake) => self.switch_protocols(*handshake, answer),
+                None => self.fail(&CallError::BadHandshake),
+            };
         }
         let has_data = answer.data.has_members();
         let data = std::mem::replace(&mut answer.data, Json::null());

@@ -116,6 +116,34 @@ async fn a_post_goes_to_another_host_only_if_nothing_of_it_was_sent() {
 }
 
 #[tokio::test]
+async fn a_post_that_a_layer_of_the_backend_has_read_goes_to_another_host_too() {
+    let (good, (_socket, refusing)) = (Backend::start().await, closed_port());
+    let script = "local r = request.load(); r:body(r:body() .. '!')";
+    for (layer, expected) in [
+        (
+            json!({"modifier/lua-backend": {"pre": script}}),
+            r#"{"a":1}!"#,
+        ),
+        (
+            json!({"backend/http/client": {"send_body_on_redirect": true}}),
+            r#"{"a":1}"#,
+        ),
+        (
+            json!({"backend/graphql": {"type": "mutation", "query": "{a}"}}),
+            r#"{"query":"{a}","variables":{"a":1}}"#,
+        ),
+    ] {
+        let hosts = [refusing, good.address];
+        let mut config: Value = serde_json::from_str(&document(&hosts, &json!({}))).unwrap();
+        config["endpoints"][1]["backend"][0]["extra_config"] = layer.clone();
+        let gateway = Gateway::unconfigured();
+        gateway.apply_document(&config.to_string());
+        assert_eq!(post(&gateway, r#"{"a":1}"#).await, 200, "{layer}");
+        assert_eq!(good.last().body, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_request_that_every_host_fails_ejects_none_and_its_retries_stay_within_the_budget() {
     let mut hosts = Vec::new();
     for _ in 0..3 {

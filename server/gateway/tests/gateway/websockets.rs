@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::{SinkExt as _, StreamExt as _};
 use krakend_gateway::{Strictness, check};
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -269,4 +270,15 @@ fn multiplexing_is_refused_by_name() {
         "{report}"
     );
     assert!(!check(document.as_bytes(), Strictness::Lenient).has_errors());
+}
+
+#[tokio::test]
+async fn a_backend_that_switches_protocols_unasked_is_an_error() {
+    let backend = raw::backend(|mut stream| async move {
+        raw::read_head(&mut stream).await;
+        let response = b"HTTP/1.1 101 -\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+        let _ = stream.write_all(response).await;
+    });
+    let gateway = Gateway::with_endpoint(backend.await, json!({"output_encoding": "no-op"}));
+    assert_eq!(status(&gateway.exchange("GET /a", "").await), 500);
 }

@@ -12,7 +12,6 @@ use super::HostFailure;
 use crate::engine::body::ClientBody;
 use crate::engine::client::CallError;
 use crate::engine::exchange::{Answer, Request};
-use crate::server::Incoming;
 
 /// How far the exchange with the host got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,56 +67,72 @@ impl AttemptProgress {
     }
 }
 
-/// A request that can be sent again for as long as nothing of a streamed body was read.
+/// A request that can be sent again, unless an attempt has streamed a part of its body.
 pub struct RetryableRequest {
     /// Without a streamed body.
     request: Box<Request>,
-    unread_body: Option<Arc<Mutex<Option<Incoming>>>>,
+    streamed_body: Option<SharedBody>,
+}
+
+/// The client's body between attempts: unread, buffered by a layer, or `None` once it is consumed.
+#[derive(Clone, Debug)]
+pub struct SharedBody(Arc<Mutex<Option<ClientBody>>>);
+
+impl SharedBody {
+    /// Retains the body that one attempt has read completely, for the next attempts.
+    pub fn store(&self, bytes: Bytes) {
+        *lock(&self.0) = Some(ClientBody::full(bytes));
+    }
 }
 
 /// Takes the body from its [`RetryableRequest`] when it is first polled.
 #[derive(Debug)]
-struct LazyBody {
-    unread: Arc<Mutex<Option<Incoming>>>,
-    taken: Option<Incoming>,
+pub struct LazyBody {
+    shared: SharedBody,
+    taken: Option<ClientBody>,
     progress: AttemptProgress,
+}
+
+impl LazyBody {
+    pub fn shared(&self) -> SharedBody {
+        self.shared.clone()
+    }
 }
 
 impl RetryableRequest {
     pub fn new(mut request: Box<Request>) -> Self {
-        let unread_body = match std::mem::replace(&mut request.body, ClientBody::Empty) {
-            ClientBody::Stream(body) => Some(Arc::new(Mutex::new(Some(body)))),
-            buffered => {
-                request.body = buffered;
-                None
-            }
-        };
+        let streamed_body = matches!(request.body, ClientBody::Stream(_)).then(|| {
+            let body = std::mem::replace(&mut request.body, ClientBody::Empty);
+            SharedBody(Arc::new(Mutex::new(Some(body))))
+        });
         Self {
             request,
-            unread_body,
+            streamed_body,
         }
     }
 
     pub fn has_streamed_body(&self) -> bool {
-        self.unread_body.is_some()
+        self.streamed_body.is_some()
     }
 
     pub fn has_whole_body(&self) -> bool {
-        self.unread_body
+        self.streamed_body
             .as_ref()
-            .is_none_or(|it| lock(it).is_some())
+            .is_none_or(|it| lock(&it.0).is_some())
     }
 
     pub fn attempt(&self, progress: &AttemptProgress) -> Box<Request> {
         let mut request = self.request.copy();
         request.progress = Some(progress.clone());
-        if let Some(unread) = self.unread_body.clone() {
-            let body = LazyBody {
-                unread,
-                taken: None,
-                progress: progress.clone(),
+        if let Some(shared) = &self.streamed_body {
+            request.body = match &*lock(&shared.0) {
+                Some(buffered @ (ClientBody::Empty | ClientBody::Full(_))) => buffered.copy(),
+                _ => ClientBody::Retryable(Box::new(LazyBody {
+                    shared: shared.clone(),
+                    taken: None,
+                    progress: progress.clone(),
+                })),
             };
-            request.body = ClientBody::Stream(Incoming::Wrapped(Box::new(body)));
         }
         request
     }
@@ -133,7 +148,7 @@ impl Body for LazyBody {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let this = self.get_mut();
         if this.taken.is_none() {
-            this.taken = lock(&this.unread).take();
+            this.taken = lock(&this.shared.0).take();
         }
         match &mut this.taken {
             Some(body) => {
@@ -153,7 +168,7 @@ impl Body for LazyBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let unread = lock(&self.unread);
+        let unread = lock(&self.shared.0);
         self.taken
             .as_ref()
             .or(unread.as_ref())

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use krakend_redact::without_secrets;
 use tokio::time::Instant;
 
-pub use attempt::{AttemptProgress, RetryableRequest, Stage};
+pub use attempt::{AttemptProgress, LazyBody, RetryableRequest, Stage};
 pub use retry::RetryState;
 
 use super::client::HttpClient;
