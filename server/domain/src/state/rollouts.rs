@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::{ClusterState, Transaction, plural};
 use crate::rollout::effective_policy;
 use crate::{
-    Applied, Change, Digest, EventKind, FleetName, GatewayKind, How, JudgeOptions, NodeId,
-    OnFailure, Phase, Publication, Reason, RecordKey, Rejected, Rollout, VersionHistory,
+    Applied, Change, Digest, EventKind, Expectation, FleetName, GatewayKind, How, JudgeOptions,
+    NodeId, OnFailure, Phase, Publication, Reason, RecordKey, Rejected, Rollout, VersionHistory,
     VersionStatus, plan_batches,
 };
 
@@ -62,16 +62,22 @@ impl ClusterState {
             .map(|it| &**it)
     }
 
-    /// The rejection that this content gets if it is published with the options that it failed with.
+    /// The rejection that this content gets if it is published with the options that it failed with, and with `expected`.
     pub fn rejection_of_failed_content(
         &self,
         fleet: &FleetName,
         digest: Digest,
+        expected: &[Expectation],
     ) -> Option<Rejected> {
         let serving = self.version(fleet, self.serving_version(fleet));
         let is_served = serving.is_some_and(|it| it.digest == digest);
         let failed = self.barring_rollout(fleet, digest).filter(|_| !is_served);
-        failed.map(failed_content)
+        let is_barred = |failed: &&Rollout| {
+            let mut options = self.judge_options(failed).clone();
+            options.expected.extend_from_slice(expected);
+            !self.overrides_bar(failed, &failed.how, &options)
+        };
+        failed.filter(is_barred).map(failed_content)
     }
 
     /// Whether a publication goes to all nodes at once, or why it goes nowhere.

@@ -207,9 +207,9 @@ pub async fn check(
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
     within_limit(&api, &body)?;
-    super::staged::judge::expectations(query.expect.as_deref())?;
+    let expected = super::staged::judge::expectations(query.expect.as_deref())?;
     let (mut report, digest) = admission.admit(&api, &fleet, &headers, &body).await?;
-    findings::warn_of_failed_content(&api, &fleet, digest, &mut report);
+    findings::warn_of_failed_content(&api, &fleet, digest, &expected, &mut report);
     Ok(findings::answer(&report, &query))
 }
 

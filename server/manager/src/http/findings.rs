@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Digest, FleetName};
+use krakend_domain::{Digest, Expectation, FleetName};
 use krakend_gateway::{Finding, Report, Severity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -47,10 +47,16 @@ pub async fn with_word(
 }
 
 /// Only a warning, because the publication may come with options that lift the bar.
-pub fn warn_of_failed_content(api: &Api, fleet: &FleetName, digest: Digest, report: &mut Report) {
+pub fn warn_of_failed_content(
+    api: &Api,
+    fleet: &FleetName,
+    digest: Digest,
+    expected: &[Expectation],
+    report: &mut Report,
+) {
     let rejection = api
         .group
-        .look(|state| state.rejection_of_failed_content(fleet, digest));
+        .look(|state| state.rejection_of_failed_content(fleet, digest, expected));
     let Some(rejection) = rejection else { return };
     let warning = Report::of_one(Finding {
         severity: Severity::Warning,

@@ -55,6 +55,20 @@ fn an_expectation_excuses_its_finding_on_its_endpoint_and_nothing_else() {
 }
 
 #[test]
+fn a_check_warns_of_barred_content_unless_a_new_expectation_lifts_the_bar() {
+    let world = failed_on_new_validator();
+    let warns = |expected: &[crate::Expectation]| {
+        let digest = world.rollout().digest;
+        let rejection = world
+            .state
+            .rejection_of_failed_content(&fleet(), digest, expected);
+        rejection.is_some()
+    };
+    assert!(warns(&[]));
+    assert!(!warns(&expecting("client-errors").expected));
+}
+
+#[test]
 fn naming_one_removed_endpoint_does_not_excuse_another() {
     let mut world = World::new(3, Some(canary_of_one()));
     for path in ["/orders", "/users"] {
