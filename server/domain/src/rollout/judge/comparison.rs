@@ -105,6 +105,12 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Suspected(reason) => write!(f, "may be chance: {reason}"),
+            Self::Expected(reason @ Reason::ClientErrors { new, .. }) if new.some == new.all => {
+                write!(
+                    f,
+                    "expected: {reason}. No request succeeds any more: if one with valid credentials fails too, abort"
+                )
+            }
             Self::Expected(reason) => write!(f, "expected: {reason}"),
             Self::FailsAlike { of, new, old } => write!(
                 f,

@@ -1,6 +1,6 @@
 //! Findings about latency. A percentile is too high when significantly more requests exceed its limit than the percentile allows.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::assessment::{Difference, MIN_BASELINE, Series, Threshold};
 use super::statistics::{Latencies, Metric, cache_misses, merged};
@@ -23,6 +23,8 @@ const MORE_SUCCESSES: f64 = 0.1;
 const REPAIRED_BACKEND_SHARE: f64 = 0.3;
 /// The same for an endpoint's 5xx.
 const REPAIRED_ENDPOINT_SHARE: f64 = 0.03;
+/// The repaired share is an estimate, so twice as many requests may be slow, but at most this share more.
+const MAX_REPAIR_ALLOWANCE: f64 = 0.2;
 
 /// One percentile of one endpoint.
 struct Percentile {
@@ -39,10 +41,7 @@ pub(super) fn slow(
     backends: &[Target<'_>],
     findings: &mut Findings,
 ) {
-    let repaired = backends
-        .iter()
-        .filter(|it| is_repaired(it, &failed_calls, REPAIRED_BACKEND_SHARE));
-    let repaired: BTreeSet<_> = repaired.flat_map(|it| &it.endpoints).collect();
+    let repaired_backends = repaired_backends(backends);
     let mut pooled = PERCENTILES.map(|_| Series::default());
     let (mut all_new, mut all_old, mut pooled_targets) = (Merged::default(), Merged::default(), 0);
     for target in targets {
@@ -52,22 +51,21 @@ pub(super) fn slow(
         if (impact.has_cache && !impact.backends_changed) || !(impact.is_changed || has_control) {
             continue;
         }
-        // An endpoint with several backends responds quickly, and with 200, while one of them is down.
-        let has_repaired_backend =
-            impact.backends_changed && target.endpoints.iter().any(|it| repaired.contains(it));
-        // A timeout that was too short has cut the baseline's slowest requests off.
-        if has_repaired_backend
-            || (impact.is_changed && is_repaired(target, &server_errors, REPAIRED_ENDPOINT_SHARE))
-        {
-            continue;
-        }
+        let repaired = repaired_requests(target, &repaired_backends);
         let is_expected = target.is_expected(case, FindingKind::Slow);
-        let is_pooled = impact.is_changed && !is_expected;
+        let is_pooled = impact.is_changed && !is_expected && repaired.is_none();
         let mut found = Vec::new();
         for (percentile, pooled) in PERCENTILES.into_iter().zip(&mut pooled) {
-            let Some(it) = measure(case, target, &latencies, percentile) else {
+            let Some(mut it) = measure(case, target, &latencies, percentile) else {
                 continue;
             };
+            if let Some(repaired) = repaired {
+                // Fast failures have lowered the baseline's other percentiles.
+                if percentile < 99 {
+                    continue;
+                }
+                it.floor += repaired + repaired.min(MAX_REPAIR_ALLOWANCE);
+            }
             if let Some(difference) = assess(&it.series, it.floor, impact.is_changed, findings) {
                 let reason = reason(
                     target.subject.clone(),
@@ -112,17 +110,50 @@ pub(super) fn slow(
     }
 }
 
-/// Whether the failures have fallen to a third, and by `min_share`, against both baselines.
-fn is_repaired(target: &Target<'_>, failures: Metric<'_>, min_share: f64) -> bool {
+/// The repaired share of the most improved backend of each endpoint, by path and method.
+fn repaired_backends<'a>(backends: &[Target<'a>]) -> BTreeMap<(&'a str, &'a str), f64> {
+    let mut shares = BTreeMap::<_, f64>::new();
+    for backend in backends {
+        let Some(share) = repaired_share(backend, &failed_calls, REPAIRED_BACKEND_SHARE) else {
+            continue;
+        };
+        for endpoint in &backend.endpoints {
+            let highest = shares.entry(*endpoint).or_default();
+            *highest = highest.max(share);
+        }
+    }
+    shares
+}
+
+/// The share of an endpoint's requests that used to fail, and so may take any time now. The others must be as fast as before.
+///
+/// A timeout that was too short has cut the baseline's slowest requests off. An endpoint with several backends responds quickly, and
+/// with 200, while one of them is down.
+fn repaired_requests(
+    target: &Target<'_>,
+    repaired_backends: &BTreeMap<(&str, &str), f64>,
+) -> Option<f64> {
+    let own = repaired_share(target, &server_errors, REPAIRED_ENDPOINT_SHARE);
+    let own = own.filter(|_| target.impact.is_changed);
+    let of_backends = (target.endpoints.iter())
+        .filter(|_| target.impact.backends_changed)
+        .filter_map(|it| repaired_backends.get(it).copied());
+    of_backends.chain(own).reduce(f64::max)
+}
+
+/// By how much the share of failures has fallen, if to a third and by `min_share` against both baselines.
+fn repaired_share(target: &Target<'_>, failures: Metric<'_>, min_share: f64) -> Option<f64> {
     let series = target.statistics.series(failures);
     let new = series.new_total();
     let baselines = [series.old_total(), series.past_total()].into_iter();
-    let lowest = baselines
+    let baselines = baselines
         .filter(|it| it.all >= MIN_BASELINE)
         .map(Share::part);
-    let lowest = lowest.reduce(f64::min);
-    new.all >= MIN_BASELINE
-        && lowest.is_some_and(|it| it >= (new.part() + min_share).max(3.0 * new.part()))
+    let lowest = baselines.clone().reduce(f64::min)?;
+    let highest = baselines.reduce(f64::max)?;
+    let is_repaired =
+        new.all >= MIN_BASELINE && lowest >= (new.part() + min_share).max(3.0 * new.part());
+    is_repaired.then_some(highest - new.part())
 }
 
 /// `None` where this percentile cannot be compared.

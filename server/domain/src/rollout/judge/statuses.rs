@@ -1,6 +1,6 @@
 //! Findings about status codes: more 5xx, more 4xx, redirects, and rejections that are gone.
 
-use super::assessment::{Certainty, MIN_BASELINE, Series, Threshold};
+use super::assessment::{Certainty, Difference, MIN_BASELINE, Series, Threshold};
 use super::statistics::{Metric, MissFailures, count, is_rejection};
 use super::target::Target;
 use super::{Case, Findings, Note};
@@ -339,15 +339,24 @@ pub(super) fn rejections_gone(case: &Case<'_>, targets: &[Target<'_>], findings:
             let admitted = of_statuses(|it| !statuses.contains(&it));
             let series = target.statistics.series(&admitted);
             if let Some(found) = series.assess(threshold, findings.context) {
-                let reason = Reason::RejectionsGone {
-                    of: target.subject.clone(),
-                    new: found.new.inverted(),
-                    old: found.baseline.inverted(),
-                };
+                let (new, old) = shown_rejections(target, found);
+                let of = target.subject.clone();
+                let reason = Reason::RejectionsGone { of, new, old };
                 let is_expected = target.is_expected(case, FindingKind::RejectionsGone);
                 findings.add(reason, found.certainty, is_expected);
             }
         }
+    }
+}
+
+/// The shares of all rejections, as in the comparison's table. Where other rejections have replaced the lost ones, only the lost kind.
+fn shown_rejections(target: &Target<'_>, admitted: Difference) -> (Share, Share) {
+    let all = target.statistics.series(&of_statuses(is_rejection));
+    let new = all.new_total();
+    let mut baselines = [all.old_total(), all.past_total()].into_iter();
+    match baselines.find(|it| it.all >= MIN_BASELINE && it.part() > new.part()) {
+        Some(old) => (new, old),
+        None => (admitted.new.inverted(), admitted.baseline.inverted()),
     }
 }
 

@@ -452,7 +452,7 @@ fn lost_roles_show_beside_the_tokens_that_are_still_rejected() {
     ends(
         &rolled_out(2, Impact::default(), traffic),
         Phase::RolledBack,
-        "endpoint GET /orders: 0 %",
+        "endpoint GET /orders: 17 %",
     );
 }
 

@@ -100,6 +100,23 @@ fn a_raised_timeout_is_no_slowdown() {
 }
 
 #[test]
+fn a_repair_does_not_excuse_a_slowdown_of_the_requests_that_worked() {
+    for (failures, backend_errors) in [(8, 0), (40, 0), (0, 80)] {
+        let before = Traffic {
+            backend_errors,
+            ..Traffic::of(&[("/orders", 200, 200 - failures), ("/orders", 500, failures)])
+        };
+        let after = Traffic {
+            answers: vec![("/orders", 200, 200, 1_500.0)],
+            ..Traffic::good()
+        };
+        let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
+        let found = outcome(impact, JudgeOptions::default(), [before, after]);
+        assert_eq!(found, Phase::RolledBack, "{failures}, {backend_errors}");
+    }
+}
+
+#[test]
 fn a_declared_removal_excuses_its_own_share_of_a_wider_route_s_failures() {
     for status in [404, 500] {
         for (is_replaced, failures, phase) in [

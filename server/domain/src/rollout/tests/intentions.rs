@@ -55,6 +55,24 @@ fn an_expectation_excuses_its_finding_on_its_endpoint_and_nothing_else() {
 }
 
 #[test]
+fn a_declared_check_that_admits_no_request_is_pointed_out() {
+    for admitted in [0, 30] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        let published = world.publish_with(2, How::default(), expecting("client-errors"));
+        published.expect("published");
+        world.run(60, |version| match version {
+            1 => Traffic::of(&[("/orders", 200, 100)]),
+            _ => Traffic::of(&[("/orders", 200, admitted), ("/orders", 401, 70)]),
+        });
+        assert_eq!(world.rollout().phase, Phase::Complete);
+        let details = world.state.comparison_details(&world.rollout());
+        let note = details.expect("details").1.notes[0].to_string();
+        let is_pointed_out = note.contains("No request succeeds");
+        assert_eq!(is_pointed_out, admitted == 0, "{note}");
+    }
+}
+
+#[test]
 fn a_check_warns_of_barred_content_unless_a_new_expectation_lifts_the_bar() {
     let world = failed_on_new_validator();
     let warns = |expected: &[crate::Expectation]| {
