@@ -101,20 +101,12 @@ fn story(store: Store, node: &Node) -> impl IntoView + use<> {
     };
     let refusal = node.refusal.clone().filter(|_| step == Step::Refused);
     let drift = node.drift.clone();
-    let ejected = node.ejected_hosts.iter();
-    let ejected: Vec<_> = ejected
-        .map(|it| format!("{}: {}", it.host, it.reason))
-        .collect();
     view! {
         <p class="story" title=at.map(clock::utc)><MarkIcon mark /> <strong>{words}</strong> <span>{text}</span></p>
         {refusal.map(|words| view! { <pre class="quote" data-testid="refusal">{words}</pre> })}
         {drift.map(|drift| view! {
             <p class="story"><MarkIcon mark=Mark::Drift /> <strong>"File changed on the node"</strong> <span>{drift.reason}</span></p>
             <pre class="quote">{drift.file}</pre>
-        })}
-        {(!ejected.is_empty()).then(|| view! {
-            <p class="story"><MarkIcon mark=Mark::Refused /> <strong>"Ejected backend hosts"</strong> <span>"They get no requests from this node until they recover"</span></p>
-            <pre class="quote" data-testid="ejected-hosts">{ejected.join("\n")}</pre>
         })}
     }
 }

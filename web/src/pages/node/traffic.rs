@@ -5,12 +5,14 @@ use crate::data::store::Store;
 use crate::pages::node_parts::{backends_table, error_share, failed_share};
 use crate::pages::nodes::row::{bytes, latency, none, with_unit};
 use crate::pure::chart::{self, Chart};
+use crate::pure::event::Mark;
 use crate::pure::format;
 use crate::pure::nodes::error_ratio;
 use crate::pure::route;
 use crate::pure::series::{self, Input};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
+use crate::ui::mark::MarkIcon;
 use krakend_api::{BackendTotals, Node, NodeState, ProcessPoint, Statistics};
 use leptos::prelude::*;
 
@@ -110,9 +112,27 @@ pub fn BackendsCell(store: Store, page: View) -> impl IntoView {
     view! {
         <section class="cell flush backends" aria-labelledby="backends-title">
             <div class="cell-head"><h2 id="backends-title">"Backends seen from this node"</h2></div>
+            {move || page.node.with(|node| node.as_ref().and_then(ejected_hosts))}
             {cell::remote(page.statistics, move |s: &Statistics| backends(s, page, series::counted_s(s, store.now_ms())))}
         </section>
     }
+}
+
+/// Ejected hosts get no calls, so the table of backends may lack them.
+fn ejected_hosts(node: &Node) -> Option<AnyView> {
+    let hosts = node.ejected_hosts.iter();
+    let lines: Vec<_> = hosts
+        .map(|it| format!("{}: {}", it.host, it.reason))
+        .collect();
+    (!lines.is_empty()).then(|| {
+        view! {
+            <div class="ejected-hosts">
+                <p class="story"><MarkIcon mark=Mark::Refused /> <strong>"Ejected hosts"</strong> <span>"They get no requests until they recover"</span></p>
+                <pre class="quote" data-testid="ejected-hosts">{lines.join("\n")}</pre>
+            </div>
+        }
+        .into_any()
+    })
 }
 
 /// The node's own, or those of the whole answer where it does not tell nodes apart.
