@@ -194,6 +194,11 @@ impl HttpClient {
         }
     }
 
+    /// Identifies the versions of the `client_tls` files that this client uses.
+    pub fn tls_files(&self) -> &Stamps {
+        &self.shared.files
+    }
+
     /// The same for a backend with `qos/http-cache`.
     pub fn with_cache(&self, cache: Option<BackendCache>) -> Self {
         HttpClient {

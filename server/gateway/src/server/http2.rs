@@ -22,13 +22,17 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::activity::Busy;
 use super::connection::{Client, Signals, drive, is_endless};
-use super::http2_body::Http2RequestBody;
+use super::http2_body::{AbandonedUploads, Http2RequestBody};
 use super::incoming::BodyDeadlines;
 use super::{Handler, Incoming, Port};
 use crate::memory_budget::Reservation;
 
 /// As in Go.
 const MAX_STREAMS: u32 = 250;
+/// The resets that we send for a client's errors are limited, because they queue up for a client that does not read
+/// (RUSTSEC-2024-0003). Late data of an abandoned upload counts as such an error, so this must be well above
+/// [`super::http2_body::MAX_ABANDONED_UPLOADS`].
+const MAX_ERROR_RESETS: usize = 4_096;
 /// hyper would queue a larger frame whole and end the stream's task, beyond the reach of any deadline.
 const MAX_FRAME_BYTES: usize = 64 * 1024;
 
@@ -47,7 +51,9 @@ pub(super) async fn serve<H, S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let responding = client.clone();
-    let service = service_fn(move |request| respond(responding.clone(), request));
+    let abandoned = Arc::new(AbandonedUploads::default());
+    let service =
+        service_fn(move |request| respond(responding.clone(), abandoned.clone(), request));
     let max_head_bytes = u32::try_from(port.max_head_bytes).unwrap_or(u32::MAX);
     let executor = StreamExecutor {
         write_timeout: port.limits.answer,
@@ -55,6 +61,9 @@ pub(super) async fn serve<H, S>(
     let connection = http2::Builder::new(executor)
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
+        // A client may cancel all of its streams at once, as a browser does when it leaves a page.
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+        .max_local_error_reset_streams(MAX_ERROR_RESETS)
         .max_header_list_size(max_head_bytes)
         .max_send_buf_size(MAX_FRAME_BYTES)
         .serve_connection(TokioIo::new(stream), service);
@@ -96,6 +105,7 @@ async fn run_until_deadline(stream: impl Future, write_deadline: Option<Instant>
 
 async fn respond<H: Handler>(
     client: Arc<Client<H>>,
+    abandoned: Arc<AbandonedUploads>,
     request: Request<hyper::body::Incoming>,
 ) -> io::Result<Response<ResponseBody<H::Body>>> {
     let busy = client.activity.begin();
@@ -108,7 +118,8 @@ async fn respond<H: Handler>(
         }
         let read_deadline = client.let_in.limits.request.map(|it| Instant::now() + it);
         let deadlines = BodyDeadlines::new(read_deadline, client.send_timeout);
-        Incoming::Wrapped(Box::new(Http2RequestBody::new(body, deadlines)))
+        let body = Http2RequestBody::new(body, deadlines, abandoned.clone());
+        Incoming::Wrapped(Box::new(body))
     });
     name_host(&mut request);
     join_cookies(&mut request);
@@ -120,7 +131,7 @@ async fn respond<H: Handler>(
         response.headers(),
         response.body().size_hint().exact(),
     );
-    if client.is_ending() {
+    if client.is_ending() || abandoned.is_at_limit() {
         client.end.notify_one();
     }
     let response = response.map(|inner| ResponseBody {

@@ -2,6 +2,8 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -10,19 +12,46 @@ use tokio::time::{Sleep, sleep_until};
 
 use super::incoming::{BodyDeadlines, RequestBodyTimeoutError};
 
+/// After so many, a connection is shut down gracefully. h2 would close it later, and lose the responses under way.
+pub(super) const MAX_ABANDONED_UPLOADS: usize = 1_000;
+
+/// Counts the request bodies of one connection that were dropped before their end, as after a 429.
+#[derive(Debug, Default)]
+pub(super) struct AbandonedUploads(AtomicUsize);
+
+impl AbandonedUploads {
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= MAX_ABANDONED_UPLOADS
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Http2RequestBody {
     inner: hyper::body::Incoming,
     deadlines: BodyDeadlines,
     timer: Option<Pin<Box<Sleep>>>,
+    abandoned: Arc<AbandonedUploads>,
+}
+
+impl Drop for Http2RequestBody {
+    fn drop(&mut self) {
+        if !self.inner.is_end_stream() {
+            self.abandoned.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Http2RequestBody {
-    pub(super) fn new(inner: hyper::body::Incoming, deadlines: BodyDeadlines) -> Self {
+    pub(super) fn new(
+        inner: hyper::body::Incoming,
+        deadlines: BodyDeadlines,
+        abandoned: Arc<AbandonedUploads>,
+    ) -> Self {
         Self {
             inner,
             deadlines,
             timer: None,
+            abandoned,
         }
     }
 

@@ -298,3 +298,32 @@ async fn a_body_without_a_length_may_end_without_close_notify() {
     assert_eq!(gateway.get("/whole").await.status, 200);
     assert_eq!(gateway.get("/cut").await.status, 500);
 }
+
+#[tokio::test]
+async fn health_checks_trust_an_authority_file_that_was_replaced_in_place() {
+    let authorities = [authority("old"), authority("new")];
+    let mut hosts = Vec::new();
+    for authority in &authorities {
+        let address = start(certify("127.0.0.1", authority, None), &[&TLS13], None).await;
+        hosts.push(format!("https://{address}"));
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let ca_file = dir.path().join("ca.pem");
+    let document = serde_json::json!({
+        "version": 3,
+        "host": hosts,
+        "client_tls": {"ca_certs": [ca_file], "disable_system_ca_pool": true},
+        "extra_config": {"krakend-node/failover": {"health_path": "/health", "health_interval": "100ms", "health_timeout": "60s"}},
+        "endpoints": [{"endpoint": "/a", "backend": [{"url_pattern": "/a"}]}],
+    });
+    let gateway = Gateway::unconfigured();
+    for (trusted, untrusted_host) in authorities.iter().zip(hosts.iter().rev()) {
+        std::fs::write(&ca_file, trusted.pem()).unwrap();
+        gateway.apply_document(&document.to_string());
+        eventually("the ejection of the untrusted host alone", || {
+            let ejected = gateway.engine.ejected_hosts();
+            ejected.iter().map(|it| &it.host).eq([untrusted_host])
+        })
+        .await;
+    }
+}

@@ -53,6 +53,8 @@ impl HostPool {
             &backend.discovery,
             &options,
             &place.service.transport,
+            // The health checks must use renewed certificates too.
+            place.client.tls_files(),
         );
         Some(place.states.share(settings, || {
             let mut client = place.client.clone();
