@@ -19,10 +19,8 @@ const MISS_QUANTILE: f64 = 0.95;
 const SLOW_MISS_SHARE: f64 = 0.1;
 /// Failures and rejections are fast. With this much fewer of them, a higher latency means nothing.
 const MORE_SUCCESSES: f64 = 0.1;
-/// A backend counts as repaired when the share of its failed calls falls by this much.
-const REPAIRED_BACKEND_SHARE: f64 = 0.3;
-/// The same for an endpoint's 5xx.
-const REPAIRED_ENDPOINT_SHARE: f64 = 0.03;
+/// An endpoint or a backend counts as repaired when the share of its failures falls by this much, which can move the p99.
+const MIN_REPAIRED_SHARE: f64 = 0.01;
 /// The repaired share is an estimate, so twice as many requests may be slow, but at most this share more.
 const MAX_REPAIR_ALLOWANCE: f64 = 0.2;
 
@@ -61,7 +59,7 @@ pub(super) fn slow(
             };
             if let Some(repaired) = repaired {
                 // Fast failures have lowered the baseline's other percentiles.
-                if percentile < 99 {
+                if percentile < 99 && repaired >= MORE_SUCCESSES {
                     continue;
                 }
                 it.floor += repaired + repaired.min(MAX_REPAIR_ALLOWANCE);
@@ -114,7 +112,7 @@ pub(super) fn slow(
 fn repaired_backends<'a>(backends: &[Target<'a>]) -> BTreeMap<(&'a str, &'a str), f64> {
     let mut shares = BTreeMap::<_, f64>::new();
     for backend in backends {
-        let Some(share) = repaired_share(backend, &failed_calls, REPAIRED_BACKEND_SHARE) else {
+        let Some(share) = repaired_share(backend, &failed_calls) else {
             continue;
         };
         for endpoint in &backend.endpoints {
@@ -128,21 +126,21 @@ fn repaired_backends<'a>(backends: &[Target<'a>]) -> BTreeMap<(&'a str, &'a str)
 /// The share of an endpoint's requests that used to fail, and so may take any time now. The others must be as fast as before.
 ///
 /// A timeout that was too short has cut the baseline's slowest requests off. An endpoint with several backends responds quickly, and
-/// with 200, while one of them is down.
+/// with 200, while one of them is down or exceeds that timeout.
 fn repaired_requests(
     target: &Target<'_>,
     repaired_backends: &BTreeMap<(&str, &str), f64>,
 ) -> Option<f64> {
-    let own = repaired_share(target, &server_errors, REPAIRED_ENDPOINT_SHARE);
-    let own = own.filter(|_| target.impact.is_changed);
-    let of_backends = (target.endpoints.iter())
-        .filter(|_| target.impact.backends_changed)
-        .filter_map(|it| repaired_backends.get(it).copied());
+    if !target.impact.is_changed {
+        return None;
+    }
+    let of_backends = (target.endpoints.iter()).filter_map(|it| repaired_backends.get(it).copied());
+    let own = repaired_share(target, &server_errors);
     of_backends.chain(own).reduce(f64::max)
 }
 
-/// By how much the share of failures has fallen, if to a third and by `min_share` against both baselines.
-fn repaired_share(target: &Target<'_>, failures: Metric<'_>, min_share: f64) -> Option<f64> {
+/// By how much the share of failures has fallen, if to a third and by [`MIN_REPAIRED_SHARE`] against both baselines.
+fn repaired_share(target: &Target<'_>, failures: Metric<'_>) -> Option<f64> {
     let series = target.statistics.series(failures);
     let new = series.new_total();
     let baselines = [series.old_total(), series.past_total()].into_iter();
@@ -151,8 +149,8 @@ fn repaired_share(target: &Target<'_>, failures: Metric<'_>, min_share: f64) -> 
         .map(Share::part);
     let lowest = baselines.clone().reduce(f64::min)?;
     let highest = baselines.reduce(f64::max)?;
-    let is_repaired =
-        new.all >= MIN_BASELINE && lowest >= (new.part() + min_share).max(3.0 * new.part());
+    let is_repaired = new.all >= MIN_BASELINE
+        && lowest >= (new.part() + MIN_REPAIRED_SHARE).max(3.0 * new.part());
     is_repaired.then_some(highest - new.part())
 }
 

@@ -100,6 +100,23 @@ fn a_raised_timeout_is_no_slowdown() {
 }
 
 #[test]
+fn a_raised_timeout_that_completes_partial_responses_is_no_slowdown() {
+    for partial in [5, 40, 200] {
+        let traffic = [(partial, 500.0), (0, 1_500.0)].map(|(backend_errors, ms)| Traffic {
+            answers: vec![
+                ("/orders", 200, 200 - partial, 10.0),
+                ("/orders", 200, partial, ms),
+            ],
+            backend_errors,
+            ..Traffic::good()
+        });
+        let impact = sharing_a_backend([CHANGED, UNCHANGED]);
+        let found = outcome(impact, JudgeOptions::default(), traffic);
+        assert_eq!(found, Phase::Complete, "{partial}");
+    }
+}
+
+#[test]
 fn a_repair_does_not_excuse_a_slowdown_of_the_requests_that_worked() {
     for (failures, backend_errors) in [(8, 0), (40, 0), (0, 80)] {
         let before = Traffic {
