@@ -421,3 +421,25 @@ async fn a_client_that_stalls_in_its_body_gets_408_and_loses_its_connection() {
         running.runtime.shutdown(Duration::from_secs(2)).await;
     }
 }
+
+#[tokio::test]
+async fn a_get_that_outlasts_the_write_timeout_reaches_its_backend_once() {
+    for kind in gateways() {
+        let backend = Backend::start().await;
+        let running = Running::start(kind).await;
+        let document = backend.document_with("v0", json!({"write_timeout": "2s"}));
+        running.runtime.apply(&document).await.expect("applied");
+        // The slow request must find a pooled connection.
+        let client = client();
+        let _ = runtime_support::get(&client, &running.url("/pass")).await;
+        let release_late = async {
+            eventually("the backend is called", async || backend.calls("/held") > 0).await;
+            tokio::time::sleep(Duration::from_millis(2_200)).await;
+            backend.release();
+        };
+        let url = running.url("/held");
+        let _ = tokio::join!(runtime_support::get(&client, &url), release_late);
+        assert_eq!(backend.calls("/held"), 1);
+        running.runtime.shutdown(Duration::from_secs(2)).await;
+    }
+}

@@ -1,6 +1,7 @@
 //! One request through the front door.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -15,6 +16,10 @@ use super::headers::{prepare_request, strip_hop_by_hop};
 use crate::runtime::krakend::compare::Theirs;
 use crate::runtime::krakend::live::{InFlight, UpstreamBody};
 use crate::runtime::krakend::shared::Shared;
+
+/// A dead pooled connection fails at once. A later close means that KrakenD has worked on the request, as when `write_timeout` ends
+/// it, and would do the same again.
+const REPLAY_WINDOW: Duration = Duration::from_secs(1);
 
 /// Answers one request.
 pub(super) async fn handle(
@@ -62,6 +67,7 @@ async fn forward(
     } else {
         Either::Left(body)
     };
+    let started = Instant::now();
     loop {
         let Some(upstream) = to_upstream(parts, body, in_flight.live().port) else {
             return own_answer(
@@ -74,7 +80,11 @@ async fn forward(
             Ok(response) => return from_upstream(response, exchange, in_flight, theirs),
             Err(error) => error,
         };
-        match (retry.take(), shared.enter()) {
+        let port = in_flight.live().port;
+        let is_worthwhile = |current: &InFlight| {
+            error.is_unsent() || current.live().port != port || started.elapsed() < REPLAY_WINDOW
+        };
+        match (retry.take(), shared.enter().filter(is_worthwhile)) {
             // Without a body nothing is lost by asking again; whoever serves
             // now may be another gateway than a moment ago.
             (Some(again), Some(current)) if may_repeat(&again, &error) => {
