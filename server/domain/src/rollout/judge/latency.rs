@@ -123,7 +123,7 @@ fn repaired_backends<'a>(backends: &[Target<'a>]) -> BTreeMap<(&'a str, &'a str)
     shares
 }
 
-/// The share of an endpoint's requests that used to fail, and so may take any time now. The others must be as fast as before.
+/// The share of an endpoint's requests that fail only without the change. These may take any time; the others must stay as fast.
 ///
 /// A timeout that was too short has cut the baseline's slowest requests off. An endpoint with several backends responds quickly, and
 /// with 200, while one of them is down or exceeds that timeout.
