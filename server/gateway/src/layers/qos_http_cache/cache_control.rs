@@ -4,15 +4,43 @@ use std::time::Duration;
 
 use http::header::{CACHE_CONTROL, HeaderMap};
 
-use crate::header_values;
-
 /// The argument of a directive's first occurrence; empty if it has none.
 pub fn directive<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h [u8]> {
-    header_values::items(headers, CACHE_CONTROL, b',').find_map(|item| {
+    let lines = headers.get_all(CACHE_CONTROL).into_iter();
+    lines.flat_map(|it| split(it.as_bytes())).find_map(|item| {
         let mut parts = item.splitn(2, |byte| *byte == b'=').map(<[u8]>::trim_ascii);
         let is_named = parts.next()?.eq_ignore_ascii_case(name.as_bytes());
         is_named.then(|| parts.next().unwrap_or_default())
     })
+}
+
+/// Splits at the commas outside quoted strings. A quote that is never closed must not hide a `private`, so all commas count then.
+fn split(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let is_balanced = line.iter().fold(Quoting::Outside, Quoting::after) == Quoting::Outside;
+    let mut state = Quoting::Outside;
+    line.split(move |byte| {
+        state = state.after(byte);
+        *byte == b',' && (state == Quoting::Outside || !is_balanced)
+    })
+}
+
+/// The position relative to a quoted string (RFC 9110, 5.6.4).
+#[derive(Clone, Copy, PartialEq)]
+enum Quoting {
+    Outside,
+    Inside,
+    AfterBackslash,
+}
+
+impl Quoting {
+    fn after(self, byte: &u8) -> Self {
+        match (self, byte) {
+            (Self::Outside, b'"') | (Self::AfterBackslash, _) => Self::Inside,
+            (Self::Inside, b'"') => Self::Outside,
+            (Self::Inside, b'\\') => Self::AfterBackslash,
+            _ => self,
+        }
+    }
 }
 
 pub fn has_directive(headers: &HeaderMap, name: &str) -> bool {
@@ -27,4 +55,23 @@ pub fn seconds(headers: &HeaderMap, name: &str) -> Option<Duration> {
 pub fn parse_seconds(text: &[u8]) -> Duration {
     let text = str::from_utf8(text).unwrap_or_default().trim_matches('"');
     text.parse().map_or(Duration::ZERO, Duration::from_secs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_inside_a_quoted_argument_is_no_directive() {
+        for (line, is_found) in [
+            (r#"a="x, public, y", max-age=1"#, false),
+            (r#"a="x\", public, y""#, false),
+            (r#"a="x, y", Public"#, true),
+            (r#"a="x\\", public"#, true),
+            (r#"a="never closed, public"#, true),
+        ] {
+            let headers = HeaderMap::from_iter([(CACHE_CONTROL, line.parse().unwrap())]);
+            assert_eq!(has_directive(&headers, "public"), is_found, "{line}");
+        }
+    }
 }
