@@ -258,6 +258,22 @@ async fn a_peer_that_catches_up_slowly_is_not_dropped_for_its_pace_or_its_late_p
     }
 }
 
+#[tokio::test]
+async fn a_client_that_still_sends_gets_the_last_messages_of_a_backend_that_has_closed() {
+    let mut server = SocketServer::start().await;
+    let gateway = server.gateway(json!({}), json!({}));
+    let (mut client, mut backend) = server.open(&gateway).await;
+    backend.send(Message::text("last")).await.unwrap();
+    backend.close(None).await.unwrap();
+    // Longer than the gateway waits at a shutdown.
+    for _ in 0..20 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        client.send(Message::text("busy")).await.unwrap();
+    }
+    assert_eq!(receive(&mut client).await, Message::text("last"));
+    assert!(receive(&mut client).await.is_close());
+}
+
 #[test]
 fn multiplexing_is_refused_by_name() {
     let endpoint = json!({"endpoint": "/a", "backend": [{"host": ["http://h:80"]}], "extra_config": {"websocket": {}}});

@@ -25,9 +25,11 @@ use crate::server::{UpgradedConnection, UpgradedStream};
 const PING_PAYLOAD: &[u8] = b"krakend-node";
 const MAX_CONTROL_BYTES: u64 = 125;
 const MAX_READ_BYTES: usize = 64 * 1024;
-/// For the other direction to end, once one has.
+/// For the other direction to end once one has, and then for both peers to disconnect. A slow peer may still be reading the last
+/// messages, and loses them to a reset if it sends anything to a closed socket. As nginx's `lingering_time`.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same two waits at a shutdown, and when the client is lost.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Closing a socket with unread data resets it, which can destroy the close frame on its way.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why the gateway closes a socket itself.
@@ -111,17 +113,17 @@ pub async fn run(
                 () = one_ended.cancelled() => {}
                 () = shutdown.cancelled() => close.request(CloseReason::Shutdown),
             }
-            tokio::time::sleep(CLOSE_TIMEOUT).await;
+            close.linger(&shutdown, CLOSE_TIMEOUT).await;
         };
         tokio::select! {
             () = &mut both => {}
             () = deadline => {}
         }
     }
-    let _ = timeout(DRAIN_TIMEOUT, async {
-        tokio::join!(upstream.drain(), downstream.drain())
-    })
-    .await;
+    tokio::select! {
+        _ = async { tokio::join!(upstream.drain(), downstream.drain()) } => {}
+        () = close.linger(&shutdown, DRAIN_TIMEOUT) => {}
+    }
 }
 
 impl CloseReason {
@@ -145,6 +147,17 @@ impl CloseSignal {
     fn request(&self, reason: CloseReason) {
         let _ = self.reason.set(reason);
         self.token.cancel();
+    }
+
+    /// Waits for [`LINGER_TIMEOUT`], but only for `short_timeout` once the gateway shuts down, or if the client is lost.
+    async fn linger(&self, shutdown: &CancellationToken, short_timeout: Duration) {
+        let cut_short = async {
+            if !matches!(self.reason.get(), Some(CloseReason::ClientLost)) {
+                shutdown.cancelled().await;
+            }
+            tokio::time::sleep(short_timeout).await;
+        };
+        let _ = timeout(LINGER_TIMEOUT, cut_short).await;
     }
 }
 
