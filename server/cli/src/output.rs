@@ -92,12 +92,19 @@ pub struct Ended {
     pub code: u8,
     /// On standard error; nothing where it is empty.
     pub text: String,
+    /// The text without its advice, for a caller whose next step outdates that advice.
+    pub cause: Option<String>,
 }
 
 impl Ended {
     pub fn with(code: u8, text: impl Into<String>) -> anyhow::Error {
         let text = text.into();
-        Self { code, text }.into()
+        Self {
+            code,
+            text,
+            cause: None,
+        }
+        .into()
     }
 }
 

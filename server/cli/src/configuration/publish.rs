@@ -83,12 +83,16 @@ impl After {
         let ended = result.as_mut().err().and_then(|it| it.downcast_mut());
         let is_failure = |it: &&mut Ended| matches!(it.code, REFUSED | LATE);
         if let Some(ended) = ended.filter(is_failure).filter(|_| self.abort_on_failure) {
-            let outcome = match wait::abort_unfinished(client, fleet, number, output).await {
+            let text = &ended.text;
+            ended.text = match wait::abort_unfinished(client, fleet, number, output).await {
                 Ok(None) => return result,
-                Ok(Some(line)) => format!("aborted; {line}"),
-                Err(error) => format!("the rollout of v{number} could not be aborted: {error:#}"),
+                Ok(Some(line)) => {
+                    format!("{}\naborted; {line}", ended.cause.as_ref().unwrap_or(text))
+                }
+                Err(error) => {
+                    format!("{text}\nthe rollout of v{number} could not be aborted: {error:#}")
+                }
             };
-            ended.text = format!("{}\n{outcome}", ended.text);
         }
         result
     }

@@ -137,7 +137,8 @@ fn has_ended(phase: Phase) -> bool {
 
 /// The last words, or the end that a program tells by its exit code.
 pub fn verdict(rollout: &api::RolloutSummary, patience: Patience) -> anyhow::Result<String> {
-    let text = words::with_advice(words::with_notes(words::line(rollout), rollout), rollout);
+    let mut cause = words::with_notes(words::line(rollout), rollout);
+    let text = words::with_advice(cause.clone(), rollout);
     let (code, then) = match rollout.phase {
         Phase::Complete => return Ok(text + &watched(rollout).unwrap_or_default()),
         Phase::RolledBack | Phase::Halted => {
@@ -153,10 +154,12 @@ pub fn verdict(rollout: &api::RolloutSummary, patience: Patience) -> anyhow::Res
             let limit = span(patience.limit.unwrap_or_default().as_secs());
             let watch = words::command("watch", rollout);
             let then = format!("stopped waiting after {limit}; the rollout is not over: {watch}");
+            cause = format!("{cause}\nstopped waiting after {limit}");
             (LATE, then)
         }
     };
-    Err(Ended::with(code, format!("{text}\n{then}")))
+    let (text, cause) = (format!("{text}\n{then}"), Some(cause));
+    Err(Ended { code, text, cause }.into())
 }
 
 /// The way back, while a rollout without findings is watched.
@@ -220,6 +223,20 @@ mod tests {
         }
         let (_, late) = ended(Phase::Verifying, &[]);
         assert!(late.contains("after 1m30s") && late.contains("watch 7"));
+    }
+
+    #[test]
+    fn the_cause_that_precedes_an_abort_names_no_command() {
+        for phase in [Phase::Halted, Phase::Verifying] {
+            let rollout = summary(phase, &[Action::Resume, Action::Abort]);
+            let error = verdict(&rollout, Patience::from_now(Some(90))).expect_err("unfinished");
+            let ended: Ended = error.downcast().expect("an exit code");
+            let cause = ended.cause.expect("a cause");
+            assert!(
+                cause.contains("its sentence") && !cause.contains('`'),
+                "{cause}"
+            );
+        }
     }
 
     #[tokio::test]
