@@ -34,15 +34,16 @@ pub use engine::{
     Answering, ApplyError, Body, BodyError, EjectedHost, Engine, ExchangeError, GATEWAY_VERSION,
     Pool, RouteTable, Sent, gateway_version, open_websockets, remove_connection_options,
 };
+pub use header_values::is_event_stream;
 pub use krakend_document::Syntax;
 pub use layers::{LOG_TARGET, RevokeError};
 pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{
-    BindError, ConnectionLimits, Drained, Handler, Incoming, Port, Server, TlsSettings,
-    TrustedNetwork, dual_stack, listen,
+    BindError, ConnectionLimits, Drained, Handler, Incoming, Port, RequestBodyError, Server,
+    TlsSettings, TrustedNetwork, dual_stack, listen,
 };
 pub use statistics::{
-    BackendStatistics, EndpointStatistics, MAX_SERIES, NO_ROUTE, OTHER, Statistics,
-    StatisticsSnapshot, new_sketch,
+    BackendStatistics, EndpointStatistics, MAX_SERIES, NO_ROUTE, OTHER, RequestRecorder,
+    Statistics, StatisticsSnapshot, new_sketch,
 };
 pub use tls::TlsError;

@@ -2,11 +2,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use http::{Method, StatusCode};
 use hyper::body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
@@ -17,7 +17,7 @@ use super::payload_limit;
 use crate::body_buffer::{ReadBodyError, read_body};
 use crate::memory_budget;
 use crate::server::{Incoming, UpgradedConnection};
-use crate::statistics::EndpointSeries;
+use crate::statistics::RequestRecorder;
 
 /// Why an answer ended before its end.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ pub struct Body(Box<BodyState>);
 #[derive(Debug)]
 struct BodyState {
     kind: Kind,
-    recorder: Option<Recorder>,
+    recorder: Option<RequestRecorder>,
     is_counted: bool,
 }
 
@@ -115,16 +115,46 @@ impl Body {
     }
 
     /// Counts the request when this body has been sent.
-    pub(crate) fn recorded(mut self, recorder: Recorder) -> Self {
+    pub(crate) fn recorded(mut self, recorder: RequestRecorder) -> Self {
         self.0.recorder = Some(recorder);
         self.0.is_counted = true;
         self
     }
 
-    /// Counts the request as failed if the server cuts it off after this time.
-    pub(crate) fn set_write_timeout(&mut self, timeout: Option<Duration>) {
-        if let Some(recorder) = &mut self.0.recorder {
-            recorder.write_timeout = timeout.filter(|it| !it.is_zero());
+    /// Tells the recorder when the server will cut the response off, and whether it is an event stream.
+    pub(super) fn begin_sending(
+        &mut self,
+        method: &Method,
+        is_event_stream: bool,
+        write_timeout: Option<Duration>,
+    ) {
+        let deadline = self.deadline();
+        let Some(recorder) = &mut self.0.recorder else {
+            return;
+        };
+        let endpoint_timeout = deadline.map(|it| it.into_std().duration_since(recorder.started()));
+        let write_timeout = write_timeout.filter(|it| !it.is_zero());
+        let timeout = endpoint_timeout.into_iter().chain(write_timeout).min();
+        recorder.set_timeout(timeout);
+        if is_event_stream {
+            recorder.open_event_stream(method, timeout);
+        }
+    }
+
+    fn record_frame(&mut self, frame: Option<&Result<Frame<Bytes>, BodyError>>) {
+        let is_complete = frame.is_none() || hyper::body::Body::is_end_stream(self);
+        let Some(recorder) = &mut self.0.recorder else {
+            return;
+        };
+        match frame {
+            // The recorder makes it 504 if the time is over.
+            Some(Err(_)) => return recorder.set_status(StatusCode::BAD_GATEWAY),
+            Some(Ok(frame)) => recorder.add_bytes(frame.data_ref().map_or(0, Bytes::len)),
+            None => {}
+        }
+        // The server may not poll again after the last frame: count now, before the client can see the end.
+        if is_complete {
+            self.0.recorder = None;
         }
     }
 
@@ -177,12 +207,8 @@ impl hyper::body::Body for Body {
                 }
             }
         };
-        if let (Poll::Ready(Some(Ok(frame))), Some(recorder)) = (&polled, &mut this.0.recorder) {
-            recorder.bytes_sent += frame.data_ref().map_or(0, |data| data.len() as u64);
-        }
-        // The server may not ask again after the last frame: count now, before the client can see the end.
-        if polled.is_ready() && hyper::body::Body::is_end_stream(this) {
-            this.0.recorder = None;
+        if let Poll::Ready(frame) = &polled {
+            this.record_frame(frame.as_ref());
         }
         polled
     }
@@ -201,58 +227,6 @@ impl hyper::body::Body for Body {
             Kind::Stream { inner, .. } => inner.size_hint(),
             Kind::Gzip(_) => SizeHint::default(),
         }
-    }
-}
-
-/// Counts one request when it is dropped, wherever that happens.
-#[derive(Debug)]
-pub(crate) struct Recorder {
-    series: Arc<EndpointSeries>,
-    started: Instant,
-    write_timeout: Option<Duration>,
-    status: u16,
-    bytes_sent: u64,
-    /// Only its bytes are left to count.
-    is_request_counted: bool,
-}
-
-impl Recorder {
-    /// Until an answer is there, the request counts as abandoned by its client.
-    const CLIENT_CLOSED_REQUEST: u16 = 499;
-
-    pub fn new(series: Arc<EndpointSeries>, started: Instant) -> Self {
-        Recorder {
-            series,
-            started,
-            write_timeout: None,
-            status: Self::CLIENT_CLOSED_REQUEST,
-            bytes_sent: 0,
-            is_request_counted: false,
-        }
-    }
-
-    pub fn answered(mut self, status: http::StatusCode) -> Self {
-        self.status = status.as_u16();
-        self
-    }
-
-    /// Counts the request at once, with the time until its head.
-    pub fn count_request(&mut self) {
-        self.series.record(self.status, self.started.elapsed(), 0);
-        self.is_request_counted = true;
-    }
-}
-
-impl Drop for Recorder {
-    fn drop(&mut self) {
-        if self.is_request_counted {
-            return self.series.add_bytes(self.bytes_sent);
-        }
-        let latency = self.started.elapsed();
-        if self.write_timeout.is_some_and(|it| latency >= it) {
-            self.status = http::StatusCode::GATEWAY_TIMEOUT.as_u16();
-        }
-        self.series.record(self.status, latency, self.bytes_sent);
     }
 }
 

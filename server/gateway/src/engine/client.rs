@@ -39,7 +39,7 @@ use crate::config::Transport;
 use crate::layers::Exchanges;
 use crate::layers::qos_http_cache::BackendCache;
 use crate::memory_budget::{BudgetError, ExceededLimit};
-use crate::server::RequestBodyTimeoutError;
+use crate::server::RequestBodyError;
 use crate::tls::Stamps;
 
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
@@ -61,8 +61,8 @@ pub enum CallError {
     BadHandshake,
     #[error("the request body is too large to process: {0}")]
     BodyTooLarge(ExceededLimit),
-    #[error("{}", RequestBodyTimeoutError)]
-    RequestBodyTimeout,
+    #[error("{0}")]
+    RequestBody(RequestBodyError),
     #[error("the backend's response is too large to process: {0}; no-op endpoints have no limit")]
     ResponseTooLarge(ExceededLimit),
     #[error("the response is nested more than {0} levels deep, which only JSON output allows")]
@@ -114,11 +114,11 @@ impl CallError {
         }
     }
 
-    /// The status for a rejection by the gateway's own limits, which says nothing about any backend.
+    /// The status for a rejection by the gateway's own limits or for a bad request body, which says nothing about any backend.
     pub fn limit_status(&self) -> Option<StatusCode> {
         match self {
             Self::BodyTooLarge(_) => Some(StatusCode::PAYLOAD_TOO_LARGE),
-            Self::RequestBodyTimeout => Some(StatusCode::REQUEST_TIMEOUT),
+            Self::RequestBody(error) => Some(error.status()),
             Self::Overloaded => Some(StatusCode::SERVICE_UNAVAILABLE),
             Self::Several(errors) => errors.iter().find_map(Self::limit_status),
             _ => None,

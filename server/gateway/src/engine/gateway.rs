@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, ready};
 use http::header::{ALLOW, HeaderMap, HeaderValue};
 use http::{Method, Response, StatusCode};
 
-use super::body::{Body, Recorder};
+use super::body::Body;
 use super::client::HttpClient;
 use super::exchange::{Destination, NextResponder, Responder, Visit};
 use super::failover::HostPool;
@@ -26,7 +26,7 @@ use crate::json::Json;
 use crate::layers::{
     self, Log, Meters, Place, RetainedStates, Unlogged, qos_http_cache::SharedCaches,
 };
-use crate::statistics::{EndpointSeries, Statistics};
+use crate::statistics::{EndpointSeries, RequestRecorder, Statistics};
 
 /// A configuration, ready to serve.
 pub struct Gateway {
@@ -194,11 +194,14 @@ impl Gateway {
             // A layer before the router has responded.
             false => {
                 let series = series_of(&self.table, &self.statistics, &method, uri.path());
-                counted(response, Recorder::new(series, started))
+                counted(response, RequestRecorder::new(series, started))
             }
         };
         let write_timeout = self.config.write_timeout;
-        response.body_mut().set_write_timeout(write_timeout);
+        let is_event_stream =
+            response.body().is_open_ended() && header_values::is_event_stream(response.headers());
+        let body = response.body_mut();
+        body.begin_sending(&method, is_event_stream, write_timeout);
         response
     }
 }
@@ -247,7 +250,7 @@ impl RequestRouter {
             Some(series) => series.clone(),
             None => self.statistics.endpoint(CATCH_ALL, method.as_str()),
         };
-        let recorder = Recorder::new(series, started);
+        let recorder = RequestRecorder::new(series, started);
         let checked = params
             .iter()
             .filter(|_| self.config.router.checks_parameters);
@@ -291,7 +294,7 @@ impl RequestRouter {
             ),
             Lookup::Found(..) | Lookup::Wildcard(_) | Lookup::Nothing => self.go(visit).await,
         };
-        counted(response, Recorder::new(series, started))
+        counted(response, RequestRecorder::new(series, started))
     }
 
     fn go(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {

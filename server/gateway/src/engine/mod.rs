@@ -61,12 +61,10 @@ use http::{Response, StatusCode};
 use serde_json::json;
 
 use crate::config::ServiceConfig;
-use crate::header_values::is_event_stream;
 use crate::json::Json;
 use crate::layers::{RemoteSets, Revocations, RevokeError, Stands};
 use crate::server::Incoming;
-use crate::statistics::{NO_ROUTE, Statistics};
-use body::Recorder;
+use crate::statistics::{NO_ROUTE, RequestRecorder, Statistics};
 use gateway::Gateway;
 
 /// Why a configuration was not taken. The engine goes on with what it had.
@@ -279,7 +277,7 @@ impl Engine {
                 let series = statistics.endpoint(NO_ROUTE, visit.parts.method.as_str());
                 let message = json!({"message": "this gateway has no configuration that it can serve; publish one for its fleet, or see the node's log"});
                 let response = render::json(StatusCode::SERVICE_UNAVAILABLE, &Json::of(&message));
-                counted(response, Recorder::new(series, Instant::now()))
+                counted(response, RequestRecorder::new(series, Instant::now()))
             }
         }
     }
@@ -302,11 +300,7 @@ impl std::fmt::Debug for Engine {
 }
 
 /// Counts the request when the answer has been sent.
-fn counted(response: Response<Body>, recorder: Recorder) -> Response<Body> {
-    let mut recorder = recorder.answered(response.status());
-    // A stream may stay open for hours, which is no latency.
-    if response.body().is_open_ended() && is_event_stream(response.headers()) {
-        recorder.count_request();
-    }
+fn counted(response: Response<Body>, mut recorder: RequestRecorder) -> Response<Body> {
+    recorder.set_status(response.status());
     response.map(|body| body.recorded(recorder))
 }

@@ -18,7 +18,7 @@ use super::exchange::{NextResponder, Responder, Visit};
 use super::render;
 use crate::error_chain::find_cause;
 use crate::memory_budget::ExceededLimit;
-use crate::server::{Incoming, RequestBodyTimeoutError};
+use crate::server::{Incoming, RequestBodyError};
 
 struct PayloadLimit {
     limit: ExceededLimit,
@@ -48,7 +48,7 @@ pub fn wrap(max_bytes: u64, next: NextResponder) -> NextResponder {
     Arc::new(PayloadLimit { limit, next })
 }
 
-/// Recognises an error that this limit or a stalled upload has caused, so that no backend is blamed for it.
+/// Recognises an error that this limit or the client's upload has caused, so that no backend is blamed for it.
 pub fn attribute(error: CallError) -> CallError {
     let cause: &(dyn Error + 'static) = match &error {
         CallError::Body(cause) => &**cause,
@@ -57,8 +57,8 @@ pub fn attribute(error: CallError) -> CallError {
     };
     if let Some(PayloadTooLargeError(limit)) = find_cause(cause) {
         CallError::BodyTooLarge(*limit)
-    } else if find_cause::<RequestBodyTimeoutError>(cause).is_some() {
-        CallError::RequestBodyTimeout
+    } else if let Some(error) = find_cause::<RequestBodyError>(cause) {
+        CallError::RequestBody(*error)
     } else {
         error
     }

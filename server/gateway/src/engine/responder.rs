@@ -191,7 +191,7 @@ impl EndpointResponder {
         let is_public = matches!(
             error,
             CallError::BodyTooLarge(_)
-                | CallError::RequestBodyTimeout
+                | CallError::RequestBody(_)
                 | CallError::ResponseTooLarge(_)
                 | CallError::ResponseTooDeep(_)
                 | CallError::Overloaded

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
+use std::time::Duration;
 
 use matchit::Router;
 
@@ -9,7 +10,9 @@ use super::escape::{EMPTY, clean, decode};
 use super::exchange::Params;
 use super::own::{self, Own};
 use super::wildcards::{WildcardMatch, WildcardMiss, Wildcards, is_wildcard};
-use crate::config::{MAX_PARAMETERS, RouterOptions, ServiceConfig, parameter_count};
+use crate::config::{
+    MAX_PARAMETERS, OutputEncoding, RouterOptions, ServiceConfig, parameter_count,
+};
 
 /// Endpoints of former configurations that are remembered. The newest stay.
 const MAX_FORMER: usize = 10_000;
@@ -23,6 +26,8 @@ pub struct RouteTable {
     /// The endpoints in the configuration's order, then what the router answers by itself.
     routes: Vec<RouteEntry>,
     endpoints: usize,
+    /// By endpoint: see [`RouteTable::stream_timeout`].
+    stream_timeouts: Vec<Option<Duration>>,
     /// The index of the first endpoint that could not be added.
     first_rejected: Option<usize>,
     redirects_trailing_slash: bool,
@@ -80,6 +85,12 @@ impl RouteTable {
             route: it.route.clone(),
         });
         let mut table = Self::of(endpoints.collect(), &config.router, first);
+        let write_timeout = config.write_timeout.filter(|it| !it.is_zero());
+        let stream_timeouts = config.endpoints.iter().map(|it| {
+            let timeout = it.timeout.min(write_timeout.unwrap_or(Duration::MAX));
+            (it.output_encoding == OutputEncoding::NoOp).then_some(timeout)
+        });
+        table.stream_timeouts = stream_timeouts.collect();
         for own in last {
             table.add(own);
         }
@@ -95,6 +106,7 @@ impl RouteTable {
                 .then(Wildcards::default),
             endpoints: endpoints.len(),
             routes: endpoints,
+            stream_timeouts: Vec::new(),
             first_rejected: None,
             redirects_trailing_slash: router.redirect_trailing_slash,
             redirects_fixed_path: router.redirect_fixed_path,
@@ -173,13 +185,26 @@ impl RouteTable {
 
     /// The configured pattern that answers a request, such as `/users/{id}`. `path` is the path as sent, without the query.
     pub fn endpoint_of(&self, method: &str, path: &str) -> Option<&str> {
-        let decoded = decode(path)?;
-        let exact = self.tree(method).and_then(|it| it.exact.at(&decoded).ok());
-        let index = match exact {
-            Some(found) => *found.value,
-            None => self.wildcard(method, path).ok()?.index,
-        };
+        let index = self.index_of(method, path)?;
         self.routes.get(index).map(|entry| entry.pattern.as_str())
+    }
+
+    /// The time after which the response to a request is cut off. `None` unless its endpoint is `no-op`.
+    pub fn stream_timeout(&self, method: &str, path: &str) -> Option<Duration> {
+        *self.stream_timeouts.get(self.index_of(method, path)?)?
+    }
+
+    fn index_of(&self, method: &str, path: &str) -> Option<usize> {
+        let decoded = decode(path)?;
+        let routed = if self.removes_extra_slash {
+            clean(&decoded)
+        } else {
+            Cow::Borrowed(&*decoded)
+        };
+        match self.tree(method).and_then(|it| it.exact.at(&routed).ok()) {
+            Some(found) => Some(*found.value),
+            None => Some(self.wildcard(method, path).ok()?.index),
+        }
     }
 
     /// The endpoint under which a request is counted. OPTIONS counts under its path's endpoint whether or not anything serves it,

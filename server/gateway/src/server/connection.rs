@@ -21,6 +21,7 @@ use super::activity::Activity;
 use super::session::Session;
 use super::{Handler, Incoming, Port, Stage, UpgradedConnection, http2};
 use crate::header_values::is_event_stream;
+use crate::http1::Flaw;
 use crate::send_buffer;
 use crate::statistics::NO_ROUTE;
 
@@ -30,6 +31,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(75);
 /// How long a connection may have been idle where others wait for its place.
 const IDLE_IN_A_CROWD: Duration = Duration::from_secs(10);
+/// The first byte that a TLS client sends.
+const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 /// As Go's server answers.
 const NO_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
@@ -72,11 +75,16 @@ impl<H: Handler> Client<H> {
         Ok(self.handler.handle(request, self.peer).await)
     }
 
-    /// The configuration sets this limit, so rollouts must see its rejections. Other malformed requests are not counted.
-    pub(super) fn record_oversized_head(&self, head: &[u8]) {
-        let method = head.split(|byte| *byte == b' ').next().unwrap_or_default();
-        let method = str::from_utf8(method).unwrap_or_default();
-        self.record_rejection(method, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+    /// Rollouts must see the rejections that a configuration can cause: by `max_header_bytes`, or by turning `tls` or `use_h2c` off.
+    /// Other malformed requests are not counted.
+    pub(super) fn record_rejected_head(&self, error: Flaw, unread: &[u8]) {
+        if error == Flaw::TooLarge {
+            let method = unread.split(|byte| *byte == b' ').next();
+            let method = str::from_utf8(method.unwrap_or_default()).unwrap_or_default();
+            self.record_rejection(method, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+        } else if error == Flaw::Version || unread.first() == Some(&TLS_HANDSHAKE_RECORD) {
+            self.record_rejection("", StatusCode::BAD_REQUEST);
+        }
     }
 
     fn record_rejection(&self, method: &str, status: StatusCode) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{Sleep, sleep_until};
 
-use super::incoming::{BodyDeadlines, RequestBodyTimeoutError};
+use super::incoming::{BodyDeadlines, RequestBodyError};
 
 /// After so many, a connection is shut down gracefully. h2 would close it later, and lose the responses under way.
 pub(super) const MAX_ABANDONED_UPLOADS: usize = 1_000;
@@ -74,15 +74,14 @@ impl Body for Http2RequestBody {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(cx) else {
             ready!(self.poll_deadline(cx));
-            return Poll::Ready(Some(Err(RequestBodyTimeoutError.into())));
+            return Poll::Ready(Some(Err(RequestBodyError::Timeout.into())));
         };
         self.deadlines.record_progress();
         // hyper ends a body normally on RST_STREAM with NO_ERROR, and the backend would take the truncated upload for a whole one.
         if frame.is_none() && !self.inner.is_end_stream() {
-            let message = "the client reset the stream before the end of the request body";
-            return Poll::Ready(Some(Err(io::Error::other(message))));
+            return Poll::Ready(Some(Err(RequestBodyError::Incomplete.into())));
         }
-        Poll::Ready(frame).map_err(io::Error::other)
+        Poll::Ready(frame).map_err(|_| RequestBodyError::Incomplete.into())
     }
 
     fn is_end_stream(&self) -> bool {

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::StatusCode;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
@@ -63,14 +64,38 @@ impl Body for Incoming {
     }
 }
 
-/// The client has exceeded `read_timeout`, or has stopped in the middle of its body.
-#[derive(Debug, thiserror::Error)]
-#[error("the client took too long to send the request body")]
-pub struct RequestBodyTimeoutError;
+/// A failure of a request body that its client has caused, and for which no backend must be blamed.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum RequestBodyError {
+    /// The client has exceeded `read_timeout`, or has stopped in the middle of its body.
+    #[error("the client took too long to send the request body")]
+    Timeout,
+    /// A chunk or a trailer is invalid.
+    #[error("the chunked encoding of the request body is malformed")]
+    Malformed,
+    /// The client has reset its HTTP/2 stream, or has sent another length than it declared.
+    #[error("the request body is incomplete")]
+    Incomplete,
+}
 
-impl From<RequestBodyTimeoutError> for io::Error {
-    fn from(error: RequestBodyTimeoutError) -> Self {
-        io::Error::new(io::ErrorKind::TimedOut, error)
+impl RequestBodyError {
+    /// The status of the response.
+    pub fn status(self) -> StatusCode {
+        match self {
+            Self::Timeout => StatusCode::REQUEST_TIMEOUT,
+            Self::Malformed | Self::Incomplete => StatusCode::BAD_REQUEST,
+        }
+    }
+}
+
+impl From<RequestBodyError> for io::Error {
+    fn from(error: RequestBodyError) -> Self {
+        let kind = match error {
+            RequestBodyError::Timeout => io::ErrorKind::TimedOut,
+            RequestBodyError::Malformed => io::ErrorKind::InvalidData,
+            RequestBodyError::Incomplete => io::ErrorKind::Other,
+        };
+        io::Error::new(kind, error)
     }
 }
 

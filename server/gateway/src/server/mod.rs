@@ -18,8 +18,7 @@ mod upgrade;
 
 pub use bind::{BindError, dual_stack, listen};
 pub use connection_limit::ConnectionLimits;
-pub use incoming::Incoming;
-pub(crate) use incoming::RequestBodyTimeoutError;
+pub use incoming::{Incoming, RequestBodyError};
 pub use proxy_protocol::TrustedNetwork;
 pub use settings::Port;
 pub use tls::TlsSettings;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::incoming::{BodyDeadlines, Incoming, RequestBodyTimeoutError};
+use super::incoming::{BodyDeadlines, Incoming, RequestBodyError};
 use super::session::Session;
 use crate::http1::{self, Feed, Length, RequestHead};
 
@@ -59,7 +59,7 @@ impl Receiving {
         let piece = match self.poll_piece(session, cx) {
             Poll::Ready(piece) => piece,
             Poll::Pending if session.is_late(Some(self.deadlines.next()), cx) => {
-                Err(RequestBodyTimeoutError.into())
+                Err(RequestBodyError::Timeout.into())
             }
             Poll::Pending => return Poll::Pending,
         };
@@ -97,17 +97,15 @@ impl Receiving {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<Option<bytes::Bytes>>> {
         loop {
-            let piece = self.length.take(&mut session.read)?;
+            let piece = self.length.take(&mut session.read);
+            let piece = piece.map_err(|_| RequestBodyError::Malformed)?;
             if piece.is_some() || self.length.is_over() {
                 return Poll::Ready(Ok(piece));
             }
-            if ready!(http1::fill(
-                &mut session.stream,
-                &mut session.read,
-                self.length.room(),
-                cx
-            ))? == 0
-            {
+            let (stream, buffer) = (&mut session.stream, &mut session.read);
+            let filled = ready!(http1::fill(stream, buffer, self.length.room(), cx));
+            // A reset ends the request as a close does.
+            if !matches!(filled, Ok(1..)) {
                 return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
             }
         }
@@ -135,7 +133,7 @@ impl Receiving {
             match self.poll_piece(session, cx) {
                 Poll::Ready(piece) => drop(piece?),
                 Poll::Pending if session.is_late(Some(self.deadlines.next()), cx) => {
-                    return Poll::Ready(Err(RequestBodyTimeoutError.into()));
+                    return Poll::Ready(Err(RequestBodyError::Timeout.into()));
                 }
                 Poll::Pending => return Poll::Pending,
             }

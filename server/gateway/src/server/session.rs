@@ -122,9 +122,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 None => return Ok(()),
                 Some(Ok(head)) => head,
                 Some(Err(flaw)) => {
-                    if flaw == Flaw::TooLarge {
-                        client.record_oversized_head(&self.read);
-                    }
+                    client.record_rejected_head(flaw, &self.read);
                     let refusing = tokio::time::timeout(client.send_timeout, self.refuse(flaw));
                     return refusing.await?;
                 }

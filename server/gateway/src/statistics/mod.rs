@@ -1,5 +1,6 @@
 //! Counters and latency sketches of requests and backend calls, until they are taken.
 
+mod request_recorder;
 mod series;
 mod snapshot;
 mod table;
@@ -7,12 +8,13 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use request_recorder::RequestRecorder;
 pub(crate) use series::{BackendSeries, EndpointSeries, Outcome};
 pub use snapshot::{BackendStatistics, EndpointStatistics, StatisticsSnapshot, new_sketch};
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::engine::RouteTable;
 use table::Table;
@@ -69,6 +71,11 @@ impl Statistics {
         let former = self.former.read().unwrap_or_else(PoisonError::into_inner);
         let endpoint = former.as_ref().and_then(|it| it.endpoint_of(method, path));
         endpoint.unwrap_or(NO_ROUTE).to_owned()
+    }
+
+    /// Begins to count a request that arrives now. `endpoint` is the configured pattern or [`NO_ROUTE`].
+    pub fn begin_request(&self, endpoint: &str, method: &str) -> RequestRecorder {
+        RequestRecorder::new(self.endpoint(endpoint, method), Instant::now())
     }
 
     /// Counts one answered request. `endpoint` is the configured pattern or [`NO_ROUTE`]; `bytes_sent` are those of the answer's body.

@@ -137,3 +137,18 @@ async fn a_backend_that_its_condition_skips_is_not_counted() {
     let calls: u64 = interval.backends.iter().map(|it| it.calls).sum();
     assert_eq!(calls, 1);
 }
+
+#[tokio::test]
+async fn clients_of_a_protocol_that_the_port_lacks_are_counted_and_other_garbage_is_not() {
+    let gateway = Gateway::unconfigured();
+    for (sent, expected) in [
+        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 1),
+        ("\x16\x03\x01", 1),
+        ("GET /\r\n\r\n", 0),
+    ] {
+        crate::raw::read_to_end(&mut gateway.write(sent).await).await;
+        let rows = gateway.statistics.take_interval().endpoints;
+        let counted: u64 = rows.iter().map(|it| it.status[&400]).sum();
+        assert_eq!(counted, expected, "{sent:?}");
+    }
+}

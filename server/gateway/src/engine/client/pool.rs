@@ -17,7 +17,7 @@ use super::line::{Address, Answering, Failed, Line};
 use crate::config::Transport;
 use crate::cores;
 use crate::error_chain::find_cause;
-use crate::server::RequestBodyTimeoutError;
+use crate::server::RequestBodyError;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -60,9 +60,9 @@ impl ExchangeError {
         !matches!(self, Self::Broken(_) | Self::Stale(_))
     }
 
-    /// Whether the cause is the client, which has not sent its body in time.
-    pub fn is_request_body_timeout(&self) -> bool {
-        find_cause::<RequestBodyTimeoutError>(self).is_some()
+    /// The cause, if it is the client's body.
+    pub fn request_body_error(&self) -> Option<RequestBodyError> {
+        find_cause(self).copied()
     }
 }
 

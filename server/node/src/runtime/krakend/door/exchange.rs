@@ -1,87 +1,93 @@
-//! One request from its head to the end of its answer: counted once.
+//! Counts a request through the front door once, with the outcome that its client sees.
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::{Method, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
-use krakend_gateway::{Answering, NO_ROUTE, Statistics};
+use krakend_gateway::{Answering, NO_ROUTE, RequestRecorder, Statistics, is_event_stream};
 
 use crate::runtime::krakend::compare::Copying;
 use crate::runtime::krakend::live::{InFlight, Live, UpstreamBody};
-
-/// The client went away before an answer, as nginx counts it.
-const CLIENT_GONE: u16 = 499;
 
 /// The answer's body: from the gateway, or the front door's own words.
 pub(crate) type DoorBody = Either<Box<TrackedBody>, Full<Bytes>>;
 
 /// Counts one request when it is dropped, or when [`Exchange::finish`] is called.
 pub(super) struct Exchange {
-    statistics: Option<Arc<Statistics>>,
-    endpoint: String,
+    /// `None` for a health check, and once the request is counted.
+    recorder: Option<RequestRecorder>,
     method: Method,
-    started: Instant,
-    status: u16,
-    bytes_sent: u64,
+    /// KrakenD cuts a `no-op` response off after this time.
+    stream_timeout: Option<Duration>,
 }
 
 impl Exchange {
     /// Begins a request; `live` knows its endpoint. The health check is not counted.
     pub(super) fn begin(
-        statistics: &Arc<Statistics>,
+        statistics: &Statistics,
         live: Option<&Live>,
         method: &Method,
         path: &str,
     ) -> Self {
-        let health =
-            live.is_some_and(|l| l.health_path.as_deref() == Some(path)) || path == "/__health";
-        let routes = live.and_then(|l| l.routes.as_ref());
-        let endpoint = routes.map(|r| match r.counted_endpoint(method.as_str(), path) {
-            Some(endpoint) => endpoint.to_owned(),
-            None => statistics.unrouted(method.as_str(), path),
-        });
+        let health_path = live.map_or(Some("/__health"), |it| it.health_path.as_deref());
+        let routes = live.and_then(|it| it.routes.as_ref());
+        let name = method.as_str();
+        let begin = || match routes.map(|it| it.counted_endpoint(name, path)) {
+            Some(Some(endpoint)) => statistics.begin_request(endpoint, name),
+            Some(None) => statistics.begin_request(&statistics.unrouted(name, path), name),
+            None => statistics.begin_request(NO_ROUTE, name),
+        };
         Self {
-            statistics: (!health).then(|| Arc::clone(statistics)),
-            endpoint: endpoint.unwrap_or_else(|| NO_ROUTE.to_owned()),
+            recorder: (health_path != Some(path)).then(begin),
             method: method.clone(),
-            started: Instant::now(),
-            status: CLIENT_GONE,
-            bytes_sent: 0,
+            stream_timeout: routes.and_then(|it| it.stream_timeout(name, path)),
         }
     }
 
-    /// The answer's head is known.
-    pub(super) fn answered(&mut self, status: StatusCode) {
-        self.status = status.as_u16();
+    pub(super) fn set_status(&mut self, status: StatusCode) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.set_status(status);
+        }
     }
 
-    /// So much of the answer's body goes to the client.
-    pub(super) fn sent(&mut self, bytes: u64) {
-        self.bytes_sent += bytes;
+    /// Adds bytes of the response's body.
+    pub(super) fn add_bytes(&mut self, bytes: usize) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.add_bytes(bytes);
+        }
+    }
+
+    /// Notes the head of KrakenD's response.
+    pub(super) fn record_head(&mut self, response: &Response<impl Body>) {
+        self.set_status(response.status());
+        // KrakenD holds a short response back with its head, and then declares the length of the part that it has.
+        if response.status().is_success() {
+            self.check_timeout();
+        }
+        if let Some(recorder) = &mut self.recorder
+            && response.body().size_hint().exact().is_none()
+            && is_event_stream(response.headers())
+        {
+            recorder.open_event_stream(&self.method, self.stream_timeout);
+        }
+    }
+
+    /// Counts the response as cut off if its time is over.
+    fn check_timeout(&mut self) {
+        if let (Some(recorder), Some(timeout)) = (&mut self.recorder, self.stream_timeout)
+            && recorder.started().elapsed() >= timeout
+        {
+            recorder.set_status(StatusCode::GATEWAY_TIMEOUT);
+        }
     }
 
     fn finish(&mut self) {
-        if let Some(statistics) = self.statistics.take() {
-            statistics.record_request(
-                &self.endpoint,
-                self.method.as_str(),
-                self.status,
-                self.started.elapsed(),
-                self.bytes_sent,
-            );
-        }
-    }
-}
-
-impl Drop for Exchange {
-    fn drop(&mut self) {
-        self.finish();
+        self.recorder = None;
     }
 }
 
@@ -91,6 +97,9 @@ pub(crate) struct TrackedBody {
     inner: Answering<UpstreamBody>,
     exchange: Exchange,
     copying: Option<Copying>,
+    /// Whether the last poll had to wait for KrakenD.
+    was_pending: bool,
+    is_chunked: bool,
     _in_flight: InFlight,
 }
 
@@ -107,9 +116,11 @@ impl TrackedBody {
             copying.take().into_iter().for_each(Copying::done);
         }
         Self {
+            is_chunked: inner.size_hint().exact().is_none(),
             inner,
             exchange,
             copying,
+            was_pending: false,
             _in_flight: in_flight,
         }
     }
@@ -124,9 +135,17 @@ impl Body for TrackedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let polled = Pin::new(&mut self.inner).poll_frame(cx);
+        let has_waited = std::mem::replace(&mut self.was_pending, polled.is_pending());
+        if matches!(polled, Poll::Ready(Some(Err(_)))) {
+            self.exchange.set_status(StatusCode::BAD_GATEWAY);
+            self.exchange.check_timeout();
+        } else if has_waited && self.is_chunked {
+            // KrakenD ends a chunked response at its timeout as if it were whole. One that only a slow client delays may well be.
+            self.exchange.check_timeout();
+        }
         if let Poll::Ready(Some(Ok(frame))) = &polled {
             let bytes = frame.data_ref().map_or(0, Bytes::len);
-            self.exchange.sent(bytes as u64);
+            self.exchange.add_bytes(bytes);
             self.copying = (self.copying.take())
                 .and_then(|it| it.with(frame.data_ref().map_or(&[][..], |data| data)));
         }

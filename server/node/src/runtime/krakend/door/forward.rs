@@ -51,7 +51,7 @@ async fn forward(
     );
     // As in Go's server: the request is about the server itself (RFC 9110, 9.3.7), and its target fits into no URL.
     if request.method() == Method::OPTIONS && request.uri().path() == "*" {
-        exchange.answered(StatusCode::OK);
+        exchange.set_status(StatusCode::OK);
         return Response::new(Either::Right(Full::default()));
     }
     let (mut parts, body) = request.into_parts();
@@ -117,10 +117,10 @@ fn from_upstream(
     in_flight: InFlight,
     theirs: Option<Theirs>,
 ) -> Response<DoorBody> {
+    exchange.record_head(&response);
     let (mut parts, body) = response.into_parts();
     strip_hop_by_hop(&mut parts.headers);
     parts.version = Version::HTTP_11;
-    exchange.answered(parts.status);
     let copying = theirs.map(|it| it.answered(parts.status, &parts.headers));
     let body = TrackedBody::new(body, exchange, in_flight, copying);
     Response::from_parts(parts, Either::Left(Box::new(body)))
@@ -130,9 +130,8 @@ fn failed(exchange: &mut Exchange, error: &ExchangeError) -> Response<DoorBody> 
     if error.is_unsent() {
         return retry_later(exchange, "the gateway is restarting");
     }
-    if error.is_request_body_timeout() {
-        let message = "the client took too long to send the request body";
-        return own_answer(exchange, StatusCode::REQUEST_TIMEOUT, message);
+    if let Some(cause) = error.request_body_error() {
+        return own_answer(exchange, cause.status(), &cause.to_string());
     }
     tracing::warn!(target: "gateway", error = error as &dyn std::error::Error, "the gateway aborted a request");
     own_answer(
@@ -170,10 +169,10 @@ fn draining() -> Response<DoorBody> {
 }
 
 fn own_answer(exchange: &mut Exchange, status: StatusCode, message: &str) -> Response<DoorBody> {
-    exchange.answered(status);
+    exchange.set_status(status);
     let answer = text_answer(status, message);
     let bytes = answer.body().size_hint().exact().unwrap_or(0);
-    exchange.sent(bytes);
+    exchange.add_bytes(bytes as usize);
     answer
 }
 

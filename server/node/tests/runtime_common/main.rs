@@ -1,5 +1,7 @@
 //! What holds for both gateways.
 
+mod counted_statuses;
+#[path = "../runtime_support/mod.rs"]
 mod runtime_support;
 
 use std::sync::Arc;

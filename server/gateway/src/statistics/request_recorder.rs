@@ -1,0 +1,89 @@
+//! Counts each request once, by the same rules for the embedded gateway and in front of a real KrakenD.
+//!
+//! A response that is cut off after its head counts as 502 or 504, because its client has no use for it whatever the head said.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::{Method, StatusCode};
+
+use super::EndpointSeries;
+
+/// The status of a request whose client left before the response, as in nginx.
+const CLIENT_CLOSED_REQUEST: u16 = 499;
+/// A subscription that may last this long is meant to end by its timeout, after which its client reconnects.
+const MIN_SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Counts one request when it is dropped, wherever that happens.
+#[derive(Debug)]
+pub struct RequestRecorder {
+    series: Arc<EndpointSeries>,
+    started: Instant,
+    status: u16,
+    bytes_sent: u64,
+    /// The latency of an event stream, whose duration says nothing about the gateway.
+    head_latency: Option<Duration>,
+    /// The server cuts the response off after this time.
+    timeout: Option<Duration>,
+    /// Only its bytes are left to count.
+    is_request_counted: bool,
+}
+
+impl RequestRecorder {
+    pub(crate) fn new(series: Arc<EndpointSeries>, started: Instant) -> Self {
+        Self {
+            series,
+            started,
+            status: CLIENT_CLOSED_REQUEST,
+            bytes_sent: 0,
+            head_latency: None,
+            timeout: None,
+            is_request_counted: false,
+        }
+    }
+
+    /// When the request arrived.
+    pub fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// Sets the status of the response's head, or replaces it once the body has failed.
+    pub fn set_status(&mut self, status: StatusCode) {
+        self.status = status.as_u16();
+    }
+
+    /// Adds bytes of the response's body.
+    pub fn add_bytes(&mut self, bytes: usize) {
+        self.bytes_sent += bytes as u64;
+    }
+
+    /// Counts the request as 504 if it is dropped this long after its arrival.
+    pub(crate) fn set_timeout(&mut self, timeout: Option<Duration>) {
+        self.timeout = timeout;
+    }
+
+    /// Notes the head of an event stream that `timeout` would cut off. A subscription may stay open for hours, and is counted now.
+    /// Other streams, such as a model's reply, are meant to end by themselves, and are counted then.
+    pub fn open_event_stream(&mut self, method: &Method, timeout: Option<Duration>) {
+        let latency = self.started.elapsed();
+        self.head_latency = Some(latency);
+        if method == Method::GET && timeout.is_none_or(|it| it >= MIN_SUBSCRIPTION_TIMEOUT) {
+            self.series.record(self.status, latency, 0);
+            self.is_request_counted = true;
+        }
+    }
+}
+
+impl Drop for RequestRecorder {
+    fn drop(&mut self) {
+        if self.is_request_counted {
+            return self.series.add_bytes(self.bytes_sent);
+        }
+        let elapsed = self.started.elapsed();
+        if self.timeout.is_some_and(|it| elapsed >= it) {
+            self.set_status(StatusCode::GATEWAY_TIMEOUT);
+        }
+        let latency = self.head_latency.unwrap_or(elapsed);
+        self.series.record(self.status, latency, self.bytes_sent);
+    }
+}

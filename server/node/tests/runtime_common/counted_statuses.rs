@@ -1,0 +1,126 @@
+//! The status under which both gateways count a request that does not end as its head says.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::gateways;
+use crate::runtime_support::{Running, eventually};
+
+const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+const CHUNKED: &str = "Transfer-Encoding: chunked";
+const EVENTS: &str = "Transfer-Encoding: chunked\r\nContent-Type: text/event-stream";
+const DECLARED: &str = "Content-Length: 100000000";
+/// More than KrakenD holds back.
+const LARGE_BYTES: usize = 20_000;
+
+/// What a backend does after the first chunk of its response.
+#[derive(Clone, Copy)]
+enum Ending {
+    Stall,
+    Close,
+    Repeat,
+}
+
+async fn backend(headers: &'static str, chunk_bytes: usize, ending: Ending) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let chunk = format!("{chunk_bytes:x}\r\n{}\r\n", "a".repeat(chunk_bytes));
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read(&mut [0; 4_096]).await;
+            let start = format!("HTTP/1.1 200 OK\r\n{headers}\r\n\r\n{chunk}");
+            let _ = stream.write_all(start.as_bytes()).await;
+            match ending {
+                Ending::Stall => drop(stream.read_to_end(&mut Vec::new()).await),
+                Ending::Close => {}
+                Ending::Repeat => {
+                    while stream.write_all(chunk.as_bytes()).await.is_ok() {
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
+                }
+            }
+        }
+    });
+    address
+}
+
+/// Sends one request to a `no-op` endpoint of each gateway, and reads its response for as long as it is not counted.
+async fn assert_counted(backend: SocketAddr, mut root: Value, request: &str, status: u16) {
+    root["version"] = 3.into();
+    root["endpoints"] = ["GET", "POST"]
+        .map(|method| {
+            let backend = json!({"url_pattern": "/", "host": [format!("http://{backend}")]});
+            json!({"endpoint": "/a", "method": method, "output_encoding": "no-op", "backend": [backend]})
+        })
+        .into();
+    for kind in gateways() {
+        let running = Running::start(kind.clone()).await;
+        let runtime = &running.runtime;
+        runtime.apply(root.to_string().as_bytes()).await.unwrap();
+        let mut client = TcpStream::connect(runtime.local_addr()).await.unwrap();
+        client.write_all(request.as_bytes()).await.unwrap();
+        let reading = tokio::spawn(async move { client.read_to_end(&mut Vec::new()).await });
+        let mut rows = Vec::new();
+        eventually("the request is counted", async || {
+            rows = runtime.take_statistics().await.endpoints;
+            !rows.is_empty()
+        })
+        .await;
+        reading.abort();
+        runtime.shutdown(Duration::from_secs(2)).await;
+        assert_eq!(rows[0].status, [(status, 1)].into(), "{kind:?}: {request}");
+    }
+}
+
+#[tokio::test]
+async fn a_response_that_the_endpoint_s_timeout_cuts_off_counts_as_504() {
+    for (headers, bytes) in [
+        (DECLARED, LARGE_BYTES),
+        (CHUNKED, LARGE_BYTES),
+        (CHUNKED, 10),
+        (EVENTS, LARGE_BYTES),
+    ] {
+        let backend = backend(headers, bytes, Ending::Stall).await;
+        assert_counted(backend, json!({"timeout": "2s"}), GET, 504).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_the_write_timeout_cuts_off_counts_as_504() {
+    let backend = backend(EVENTS, LARGE_BYTES, Ending::Repeat).await;
+    let root = json!({"timeout": "1h", "write_timeout": "2s"});
+    assert_counted(backend, root, POST, 504).await;
+}
+
+#[tokio::test]
+async fn a_response_that_its_backend_cuts_off_counts_as_502() {
+    let backend = backend(DECLARED, LARGE_BYTES, Ending::Close).await;
+    assert_counted(backend, json!({"timeout": "1h"}), GET, 502).await;
+}
+
+#[tokio::test]
+async fn a_subscription_counts_while_it_is_open() {
+    let backend = backend(EVENTS, LARGE_BYTES, Ending::Repeat).await;
+    assert_counted(backend, json!({"timeout": "1h"}), GET, 200).await;
+}
+
+#[tokio::test]
+async fn a_malformed_chunk_is_the_client_s_error() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let request = format!("POST /a HTTP/1.1\r\nHost: x\r\n{CHUNKED}\r\n\r\n1\r\na\r\nzz\r\n");
+    let root = json!({"timeout": "1h"});
+    assert_counted(silent.local_addr().unwrap(), root, &request, 400).await;
+}
+
+#[tokio::test]
+async fn probes_of_a_health_path_that_has_moved_count_as_404() {
+    let unused = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let root = json!({"extra_config": {"router": {"health_path": "/up"}}});
+    let request = GET.replace("/a", "/__health");
+    assert_counted(unused.local_addr().unwrap(), root, &request, 404).await;
+}
