@@ -32,6 +32,23 @@ const BACKEND_CREDENTIALS: [&str; 4] = [
     "auth/ntlm",
 ];
 const LIMITS: &str = "qos/ratelimit";
+/// JSON pointers to the settings that decide whether a request that matches no endpoint is served all the same.
+const ROUTING_SETTINGS: [&str; 12] = [
+    "/debug_endpoint",
+    "/echo_endpoint",
+    "/plugin",
+    "/extra_config/plugin~1http-server",
+    "/extra_config/server~1static-filesystem",
+    "/extra_config/server~1virtualhost",
+    "/extra_config/router/disable_health",
+    "/extra_config/router/health_path",
+    "/extra_config/router/disable_path_decoding",
+    "/extra_config/router/disable_redirect_fixed_path",
+    "/extra_config/router/disable_redirect_trailing_slash",
+    "/extra_config/router/remove_extra_slash",
+];
+/// JSON pointers to the settings that reject a client before its request is routed.
+const LISTENER_SETTINGS: [&str; 3] = ["/tls", "/max_header_bytes", "/use_h2c"];
 
 static NOTHING: Value = Value::Null;
 
@@ -167,12 +184,22 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
         wider.former_backends.extend(change.former_backends);
         wider.added_backends.extend(change.added_backends);
     }
-    let unrouted = EndpointImpact {
-        is_changed: impacts.values().any(|it| it.is_removed) || !equal(&old.root, &new.root),
-        ..EndpointImpact::default()
-    };
+    let unrouted = unrouted_impact(&old.root, &new.root, has_other_variables);
     impacts.insert((NO_ROUTE.into(), String::new()), unrouted);
     Impact(impacts)
+}
+
+/// Scanners cause 404s and failed handshakes at any time, so these count only where a setting that could cause them has changed.
+fn unrouted_impact(old: &Value, new: &Value, has_other_variables: bool) -> EndpointImpact {
+    let differs = |pointer: &&str| {
+        let [old, new] = [old, new].map(|it| it.pointer(pointer).unwrap_or(&NOTHING));
+        !equal(old, new) || (has_other_variables && depends_on_node(new))
+    };
+    EndpointImpact {
+        is_changed: ROUTING_SETTINGS.iter().any(differs),
+        listener_changed: LISTENER_SETTINGS.iter().any(differs),
+        ..EndpointImpact::default()
+    }
 }
 
 pub(super) fn backends(endpoint: &Value) -> impl Iterator<Item = &Value> {
@@ -322,6 +349,34 @@ mod tests {
             let mut new = document();
             edit(&mut new);
             assert_eq!(flags(&document(), &new, Change::Version), expected, "{new}");
+        }
+    }
+
+    #[test]
+    fn only_routing_and_listener_settings_affect_requests_without_a_route() {
+        for (new, expected) in [
+            (json!({"timeout": "9s"}), [false, false]),
+            (
+                json!({"extra_config": {"security/cors": {}, "router": {"return_error_msg": true}}}),
+                [false, false],
+            ),
+            (
+                json!({"extra_config": {"router": {"health_path": "/up"}}}),
+                [true, false],
+            ),
+            (
+                json!({"extra_config": {"plugin/http-server": {}}}),
+                [true, false],
+            ),
+            (json!({"tls": {"enable_mtls": true}}), [false, true]),
+        ] {
+            let found = impact(&document(), &new, Change::Version).0;
+            let found = &found[&(NO_ROUTE.into(), String::new())];
+            assert_eq!(
+                [found.is_changed, found.listener_changed],
+                expected,
+                "{new}"
+            );
         }
     }
 

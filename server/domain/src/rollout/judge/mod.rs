@@ -10,6 +10,7 @@
 mod assessment;
 mod comparison;
 mod latency;
+mod outage;
 mod processes;
 mod significance;
 mod statistics;
@@ -82,6 +83,8 @@ struct Findings {
     has_baseline: bool,
     /// Whether a changed endpoint may hang.
     lacks_responses: bool,
+    /// See [`outage::by_interval`].
+    outages: Vec<bool>,
     confirmed: Option<Reason>,
     suspected: Option<Reason>,
     notes: Vec<Note>,
@@ -184,6 +187,7 @@ fn find(
         },
         has_baseline,
         lacks_responses: endpoints.iter().any(|it| volume::is_starved(it, totals)),
+        outages: outage::by_interval(case, endpoints),
         confirmed: None,
         suspected: None,
         notes: Vec::new(),
@@ -237,7 +241,7 @@ fn verdict(case: &Case<'_>, endpoints: &[Target<'_>], findings: &Findings, quiet
         Verdict::Idle(reason)
     } else if let Some(reason) = statuses::removed_in_use(case, endpoints) {
         Verdict::Idle(reason)
-    } else if let Some(reason) = statuses::outage(case, endpoints).filter(is_new) {
+    } else if let Some(reason) = outage::current(case, endpoints).filter(is_new) {
         Verdict::Outage(reason)
     } else if (!is_warm && !quiet) || (is_doubtful && case.may_extend()) {
         Verdict::Undecided

@@ -22,8 +22,10 @@ const GONE_MARGIN: f64 = 0.003;
 /// However much a cold cache may explain, it does not excuse more failures than this.
 const MAX_COLD_SHARE: f64 = 0.9;
 /// From this share on, failures on both sides are worth a note, and such an increase on both sides is an outage.
-const FAILING_SHARE: f64 = 0.05;
+pub(super) const FAILING_SHARE: f64 = 0.05;
 const MIN_FAILURES: u64 = 5;
+/// A change has repaired an endpoint if this share of its requests succeeds instead of getting 4xx.
+const MIN_REPAIRED_SHARE: f64 = 0.2;
 
 pub(super) fn server_errors(cells: &Cells<'_>) -> Share {
     of_admitted(|it| it / 100 == 5)(cells)
@@ -84,7 +86,9 @@ pub(super) fn errors(
         let (new, old) = (series.new_total(), baseline(&series));
         let is_expected = target.is_expected(case, FindingKind::Errors);
         let has_control = series.old_total().all >= MIN_BASELINE;
-        let threshold = threshold(&series, impact.is_changed, cold_floor(target, metric));
+        let mut threshold = threshold(&series, impact.is_changed, cold_floor(target, metric));
+        let repaired = repaired_client_errors(target);
+        threshold.margin += repaired.unwrap_or(0.0);
         if let Some(found) = series.assess(threshold, findings.context) {
             // Without old nodes, an untouched endpoint that begins to fail is more likely its backend's doing.
             if impact.is_changed || (has_control && !impact.has_cache) {
@@ -105,7 +109,10 @@ pub(super) fn errors(
             if !is_expected {
                 unjudged = unjudged + new;
             }
-            if findings.has_baseline && impact.is_changed && mostly_fails(new, MIN_BASELINE) {
+            let intervals = series.intervals.iter().zip(&findings.outages);
+            let calm = intervals.filter(|it| !(impact.is_added && *it.1));
+            let calm = calm.map(|it| it.0.new).sum();
+            if findings.has_baseline && impact.is_changed && mostly_fails(calm, MIN_BASELINE) {
                 findings.add(
                     Reason::Errors { of, new, old },
                     Certainty::Confirmed,
@@ -116,7 +123,7 @@ pub(super) fn errors(
             }
         }
         let is_comparable = !impact.is_added && !impact.has_cache && !is_failing(old);
-        if impact.is_changed && is_comparable && !is_expected {
+        if impact.is_changed && is_comparable && !is_expected && repaired.is_none() {
             pooled.add(&series);
             pooled_targets += 1;
         }
@@ -141,8 +148,24 @@ pub(super) fn errors(
     }
 }
 
+/// The share of requests that succeed instead of getting 4xx, as after a mistyped `url_pattern` is corrected. The baselines do not
+/// show how often their backend usually fails them.
+fn repaired_client_errors(target: &Target<'_>) -> Option<f64> {
+    if !target.impact.is_changed {
+        return None;
+    }
+    let decrease = |is_wanted: fn(u64) -> bool| {
+        let series = target.statistics.series(&of_admitted(is_wanted));
+        let baselines = [series.old_total(), series.past_total()].into_iter();
+        let baselines = baselines.filter(|it| it.all >= MIN_BASELINE);
+        Some(baselines.map(Share::part).reduce(f64::min)? - series.new_total().part())
+    };
+    let repaired = decrease(|it| it / 100 == 4)?.min(decrease(|it| it >= 400)?);
+    (repaired >= MIN_REPAIRED_SHARE).then_some(repaired)
+}
+
 /// The share without the change, if requests fail with it, without it, and before it.
-fn failed_alike(series: &Series) -> Option<Share> {
+pub(super) fn failed_alike(series: &Series) -> Option<Share> {
     let baselines = [series.old_total(), series.at_switch()];
     let mut baselines = baselines.into_iter().filter(|it| it.all >= MIN_BASELINE);
     let shown = baselines.clone().next().unwrap_or(baseline(series));
@@ -175,7 +198,7 @@ fn is_failing(share: Share) -> bool {
     share.some >= MIN_FAILURES && share.part() >= FAILING_SHARE
 }
 
-fn mostly_fails(share: Share, min_requests: u64) -> bool {
+pub(super) fn mostly_fails(share: Share, min_requests: u64) -> bool {
     share.all >= min_requests && share.part() > 0.5
 }
 
@@ -262,7 +285,7 @@ pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &
 fn lockouts(targets: &[Target<'_>]) -> Series {
     let mut all = Series::default();
     for target in targets {
-        let can_lock_out = target.is_unrouted() && target.impact.is_changed;
+        let can_lock_out = target.is_unrouted() && target.impact.listener_changed;
         let metric = of_statuses(|it| can_lock_out && matches!(it, 400 | 431));
         all.add(&target.statistics.series(&metric));
     }
@@ -372,37 +395,5 @@ pub(super) fn removed_in_use(case: &Case<'_>, targets: &[Target<'_>]) -> Option<
         let series = target.statistics.series(&of_statuses(|it| it < 400));
         let (of, requests) = (target.subject.clone(), series.old_total().some);
         (requests >= MIN_FAILURES && !is_expected).then_some(Reason::RemovedInUse { of, requests })
-    })
-}
-
-/// Whether both sides fail now, and did not before. Endpoints that failed all along are no outage.
-pub(super) fn outage(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason> {
-    let mut pooled = Series::default();
-    for target in targets {
-        let series = target.failures(&server_errors);
-        // Its long healthy past would make an outage that began before the rollout look new.
-        let was_down = series.rose_before_switch() && failed_alike(&series).is_some();
-        if !was_down && !target.is_expected(case, FindingKind::Errors) {
-            pooled.add(&series);
-        }
-    }
-    let (recent, past) = (pooled.recent(), pooled.past_total());
-    let fleet_past = past + pooled.peers_past;
-    let is_down = |now: Share, before: Share| {
-        if before.all < MIN_BASELINE {
-            return mostly_fails(now, MIN_BASELINE);
-        }
-        now.part() >= before.part() + FAILING_SHARE
-            && now.has_odds(3.0, before)
-            && now.z_score(before) >= 4.0
-    };
-    let has_control = recent.old.all >= MIN_BASELINE;
-    // A change that fails less than the old nodes may be the fix.
-    let is_shared =
-        !has_control || (is_down(recent.old, fleet_past) && !recent.old.has_odds(2.0, recent.new));
-    let old = if has_control { recent.old } else { past };
-    (is_down(recent.new, past) && is_shared).then_some(Reason::Backend {
-        new: recent.new,
-        old,
     })
 }

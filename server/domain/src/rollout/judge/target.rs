@@ -46,13 +46,13 @@ impl<'a> Target<'a> {
         let excused: Vec<_> = removed
             .map(|((path, method), _)| is_excused(path, method))
             .collect();
-        // A node that started after the switch has forgotten the names of removed endpoints.
+        // The requests of a removed endpoint may be among those that have no series of their own.
         let excuses_nameless = !excused.is_empty() && !excused.contains(&false);
         let all = Statistics::collect(case, Kind::Endpoint).into_iter();
         let targets = all.filter_map(|((path, method), statistics)| {
             let impact = case.impact.of(path, method);
             let is_skipped = (impact.is_removed && is_excused(path, method))
-                || (path.starts_with('(') && excuses_nameless)
+                || (path.starts_with('(') && path != NO_ROUTE && excuses_nameless)
                 || case.excludes(path, method);
             (!is_skipped).then(|| Self {
                 subject: Subject::Endpoint {
@@ -78,6 +78,12 @@ impl<'a> Target<'a> {
             })
         });
         let mut targets: Vec<_> = targets.collect();
+        // A node that started after the switch has forgotten the names of removed endpoints, and counts their requests as unrouted.
+        let is_lost = |it: &Self| it.impact.is_removed && it.statistics.has_baseline();
+        if targets.iter().any(is_lost) {
+            let unrouted = targets.iter_mut().filter(|it| it.is_unrouted());
+            unrouted.for_each(|it| it.impact.is_changed = true);
+        }
         targets.sort_by_cached_key(|it| std::cmp::Reverse(it.statistics.new_requests()));
         targets
     }

@@ -84,7 +84,8 @@ fn has_fewer_calls(backend: &Target<'_>, totals: &Statistics<'_>) -> bool {
 pub(super) fn is_starved(endpoint: &Target<'_>, totals: &Statistics<'_>) -> bool {
     // The gateway responds to preflights itself. Those of a removed endpoint move to another route.
     let is_preflight = endpoint.endpoints.iter().all(|it| it.1 == "OPTIONS");
-    if !endpoint.impact.is_changed || endpoint.impact.is_removed || is_preflight {
+    let can_hang = !is_preflight && !endpoint.is_unrouted() && !endpoint.impact.is_removed;
+    if !endpoint.impact.is_changed || !can_hang {
         return false;
     }
     let Rates { new, baselines } = rates(&endpoint.statistics, &responses, totals);
