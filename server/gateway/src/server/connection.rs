@@ -53,7 +53,7 @@ pub(super) struct Client<H> {
     pub(super) activity: Arc<Activity>,
     pub(super) send_timeout: Duration,
     /// How the port is served at the moment, and how this connection was let in.
-    port: watch::Receiver<Arc<Port>>,
+    pub(super) port: watch::Receiver<Arc<Port>>,
     pub(super) let_in: Arc<Port>,
     /// The next answer is the last one.
     is_ending: AtomicBool,
@@ -215,7 +215,7 @@ where
     H: Handler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let mut session = Session::new(stream, port, client.activity.clone());
+    let mut session = Session::new(stream, &client);
     let ends_soon = || client.is_over.store(true, Ordering::Relaxed);
     let has_ended = {
         let serving = std::pin::pin!(session.run(&client));

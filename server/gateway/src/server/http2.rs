@@ -68,7 +68,23 @@ pub(super) async fn serve<H, S>(
         .max_send_buf_size(MAX_FRAME_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let shut_down = |connection: Pin<&mut _>| http2::Connection::graceful_shutdown(connection);
-    drive(pin!(connection), shut_down, &client, port, &mut signals).await;
+    // The limits of a connection cannot be changed, and a graceful GOAWAY loses no request.
+    let end_when_outdated = async {
+        let mut changes = client.port.clone();
+        if changes
+            .wait_for(|it| !it.has_settings_of(port))
+            .await
+            .is_ok()
+        {
+            client.end.notify_one();
+        }
+        std::future::pending::<()>().await;
+    };
+    let connection = pin!(connection);
+    tokio::select! {
+        _ = drive(connection, shut_down, &client, port, &mut signals) => {}
+        () = end_when_outdated => {}
+    }
 }
 
 /// Runs each stream in a task. Dropping a stream's future resets it.

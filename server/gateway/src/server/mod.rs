@@ -195,7 +195,8 @@ impl Server {
         }
     }
 
-    /// Serves new connections so. Those that are open go on, unless it demands more of their clients: they end after their response.
+    /// Serves new connections so. Open ones with other settings close after their next response, so that a canary's traffic tests the
+    /// new settings, and a rollback ends bad ones. If the port demands more of their clients, they get no further response.
     pub fn set_port(&self, port: Port) {
         self.port.send_replace(Arc::new(port));
     }

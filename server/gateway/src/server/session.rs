@@ -11,6 +11,7 @@ use bytes::{Buf, BytesMut};
 use http::Request;
 use hyper::body::Body;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use super::Handler;
@@ -29,7 +30,7 @@ const HEAD_WITHIN: Duration = Duration::from_secs(75);
 const SEES_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long a client may take; `None` for ever.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Limits {
     /// For a request's head. Where there is a limit, the first one begins with the connection, as in Go.
     pub(super) head: Option<Duration>,
@@ -48,6 +49,9 @@ pub(super) struct Session<S> {
     pub(super) out: Out,
     limits: Limits,
     max_head_bytes: usize,
+    port_changes: watch::Receiver<Arc<Port>>,
+    /// The port has other settings than when the connection was accepted.
+    is_outdated: bool,
     activity: Arc<Activity>,
     /// When the request that is being read did; at first the connection.
     began: Option<Instant>,
@@ -96,7 +100,8 @@ impl<S> Session<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
-    pub(super) fn new(stream: S, port: &Port, activity: Arc<Activity>) -> Self {
+    pub(super) fn new<H>(stream: S, client: &Client<H>) -> Self {
+        let port = &client.let_in;
         Self {
             stream,
             read: BytesMut::new(),
@@ -104,7 +109,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             out: Out::default(),
             limits: port.limits,
             max_head_bytes: port.max_head_bytes,
-            activity,
+            port_changes: client.port.clone(),
+            is_outdated: false,
+            activity: client.activity.clone(),
             began: port.limits.head.map(|_| Instant::now()),
             timer: None,
             is_cut: false,
@@ -142,6 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         client: &Client<H>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<Option<Result<RequestHead, Flaw>>>> {
+        self.update_limits(&client.let_in);
         loop {
             // Line breaks between requests mean nothing.
             while let Some(b'\r' | b'\n') = self.read.first() {
@@ -178,6 +186,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => return self.poll_late_head(cx),
             }
+        }
+    }
+
+    /// Gives the next request the limits of the configuration that serves it.
+    fn update_limits(&mut self, accepted_under: &Port) {
+        if self.port_changes.has_changed().unwrap_or(false) {
+            let port = self.port_changes.borrow_and_update();
+            (self.limits, self.max_head_bytes) = (port.limits, port.max_head_bytes);
+            self.is_outdated = !port.has_settings_of(accepted_under);
         }
     }
 
@@ -225,7 +242,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let answer = answer.await??;
         let is_read = receiving.has_little_left(&mut self.read);
         self.is_cut = !is_read;
-        let mut is_kept = head.is_kept && is_read && !client.is_ending();
+        let mut is_kept = head.is_kept && is_read && !self.is_outdated && !client.is_ending();
         let (mut parts, body) = answer.into_parts();
         let (size, out) = (body.size_hint().exact(), self.out.small());
         let upgrade = parts.extensions.remove::<OnUpgrade>();

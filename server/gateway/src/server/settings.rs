@@ -91,6 +91,15 @@ impl Port {
         self
     }
 
+    /// Whether a connection that was accepted under `earlier` is served as a new one would be. Renewed certificates do not count.
+    pub(super) fn has_settings_of(&self, earlier: &Self) -> bool {
+        self.tls.as_ref().map(Tls::settings) == earlier.tls.as_ref().map(Tls::settings)
+            && self.idle_within == earlier.idle_within
+            && self.limits == earlier.limits
+            && self.max_head_bytes == earlier.max_head_bytes
+            && self.h2c == earlier.h2c
+    }
+
     /// Whether a connection that was accepted under `earlier` may go on: this port demands nothing more of its client.
     pub(super) fn admits_clients_of(&self, earlier: &Self) -> bool {
         match (&self.tls, &earlier.tls) {

@@ -197,3 +197,35 @@ async fn a_slow_body_over_http2_ends_alone() {
     assert!(took >= LIMIT / 2 && took < LIMIT * 40, "{took:?}");
     assert_eq!(ask(true).await, 200);
 }
+
+#[tokio::test]
+async fn open_connections_follow_new_limits_and_are_then_replaced() {
+    let backend = Backend::start().await;
+    let gateway = Gateway::start(&backend, ANY);
+    let strict = || port(json!({"max_header_bytes": 8_192, "use_h2c": true}));
+    gateway.server.set_port(strict());
+    let mut http1 = gateway.write("").await;
+    ask(&mut http1, ASK).await;
+    let io = TokioIo::new(gateway.write("").await);
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
+    let (mut http2, connection) = handshake.await.unwrap();
+    let http2_closed = tokio::spawn(connection);
+
+    gateway.server.set_port(strict());
+    assert!(!ask(&mut http1, ASK).await.contains("Connection: close"));
+    let request = Request::get("http://x/any").body(Empty::<Bytes>::new());
+    http2.send_request(request.unwrap()).await.unwrap();
+
+    gateway.server.set_port(port(json!({"use_h2c": true})));
+    let large = format!(
+        "GET /any HTTP/1.1\r\nhost: x\r\nx: {}\r\n\r\n",
+        "a".repeat(20_000)
+    );
+    let response = ask(&mut http1, large.as_bytes()).await;
+    assert!(
+        response.starts_with("HTTP/1.1 200") && response.contains("Connection: close"),
+        "{response}"
+    );
+    let closed = tokio::time::timeout(crate::raw::PATIENCE, http2_closed).await;
+    assert!(closed.is_ok(), "HTTP/2 gets a GOAWAY");
+}
