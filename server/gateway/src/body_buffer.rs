@@ -41,6 +41,13 @@ impl BodyBuffer {
         &self.data
     }
 
+    /// Whether an optional copy may grow by this much: see [`Reservation::has_spare_room`].
+    pub fn has_spare_room(&self, bytes: usize) -> bool {
+        let needed = self.data.len() + bytes;
+        needed <= self.data.capacity().max(UNCOUNTED_BYTES)
+            || self.reservation.has_spare_room(needed)
+    }
+
     pub fn push(&mut self, piece: &[u8]) -> Result<(), BudgetError> {
         let needed = self.data.len() + piece.len();
         if needed > self.data.capacity() {

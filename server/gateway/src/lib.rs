@@ -9,6 +9,7 @@ const MAX_HEADERS: usize = 1_024;
 
 mod body_buffer;
 mod config;
+mod content_coding;
 mod cores;
 mod engine;
 mod error_chain;

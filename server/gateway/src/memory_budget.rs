@@ -114,9 +114,11 @@ impl Reservation {
         Ok(body.min(total))
     }
 
-    /// Optional work must leave the other half of the budget to requests that cannot do without it.
-    pub fn is_half_free(&self) -> bool {
-        self.budget.used_bytes.load(Relaxed) < self.budget.max_bytes.load(Relaxed) / 2
+    /// Whether optional work, such as gzip or a copy for a cache or a shadow backend, may take this much more. It must leave half of
+    /// the budget to requests that cannot do without.
+    pub fn has_spare_room(&self, bytes: usize) -> bool {
+        let used = self.budget.used_bytes.load(Relaxed).saturating_add(bytes);
+        used < self.budget.max_bytes.load(Relaxed) / 2
     }
 
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), BudgetError> {
@@ -195,9 +197,9 @@ mod tests {
             max_buffer_bytes: 100_000,
         });
         let (mut first, mut second) = (BUDGET.reservation(), BUDGET.reservation());
-        assert!(second.is_half_free());
+        assert!(second.has_spare_room(0));
         assert_eq!(first.grow_to(50_000), Ok(()));
-        assert!(!second.is_half_free());
+        assert!(!second.has_spare_room(0));
         assert_eq!(first.grow_to(100_000), Ok(()));
         assert_eq!(second.grow_to(UNCOUNTED_BYTES), Ok(()));
         let slice = first.attach("data".into()).slice(1..);

@@ -25,6 +25,7 @@ use http::{Method, Request, Response, StatusCode, Uri};
 use tokio::sync::oneshot;
 
 pub use answer::{AnswerBody, Listener, is_packed};
+pub use cached::ServedByCache;
 pub use credentials::without_credentials;
 pub use line::Answering;
 pub use pool::{ExchangeError, Pool, Sent};
@@ -36,6 +37,7 @@ use self::redirect::{Hop, MAX_REQUESTS};
 use super::body::ClientBody;
 use super::exchange::Refusal;
 use crate::config::Transport;
+use crate::content_coding;
 use crate::layers::Exchanges;
 use crate::layers::qos_http_cache::BackendCache;
 use crate::memory_budget::{BudgetError, ExceededLimit};
@@ -243,8 +245,7 @@ impl HttpClient {
         if !asks_for_gzip || !is_packed(&parts.headers) || !has_body() {
             return Ok(Response::from_parts(parts, AnswerBody::Plain(body)));
         }
-        parts.headers.remove(header::CONTENT_ENCODING);
-        parts.headers.remove(header::CONTENT_LENGTH);
+        content_coding::mark_decompressed(&mut parts.headers);
         Ok(Response::from_parts(parts, AnswerBody::packed(body)))
     }
 

@@ -17,6 +17,7 @@ use hyper::body::{Body as _, Frame};
 use super::body::{Body, BodyError};
 use super::exchange::{NextResponder, Responder, Visit};
 use crate::config::GzipProfile;
+use crate::content_coding;
 use crate::header_values::{first_text, has_token, is_event_stream, items};
 use crate::memory_budget::Reservation;
 
@@ -35,7 +36,6 @@ const TEXT_SUBTYPES: [&str; 6] = [
     "graphql",
     "x-www-form-urlencoded",
 ];
-const DIGESTS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
 
 struct Gzip {
     level: Compression,
@@ -86,23 +86,13 @@ impl Gzip {
         }
         // Without memory to spare for an encoder, the response goes out as it is.
         let mut memory = Reservation::default();
-        if !is_accepted || !memory.is_half_free() || memory.grow_to(ENCODER_BYTES).is_err() {
+        if !is_accepted
+            || !memory.has_spare_room(ENCODER_BYTES)
+            || memory.grow_to(ENCODER_BYTES).is_err()
+        {
             return response;
         }
-        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        headers.remove(header::CONTENT_LENGTH);
-        headers.remove(header::ACCEPT_RANGES);
-        // Digests and a strong validator name exact bytes.
-        for name in DIGESTS {
-            headers.remove(name);
-        }
-        if let Some(tag) = headers
-            .get_mut(header::ETAG)
-            .filter(|it| !it.as_bytes().starts_with(b"W/"))
-            && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
-        {
-            *tag = weak;
-        }
+        content_coding::mark_compressed(headers);
         response.map(|body| {
             body.compressed(|inner| GzipBody {
                 inner,

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use hyper::body::Body as _;
 use opentelemetry::trace::FutureExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::NamedLog;
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Request};
+use crate::engine::{Answer, CallError, ClientBody, NextProxy, Proxy, Request};
+use crate::memory_budget::Reservation;
 
 /// Copies of one endpoint that may be on their way. A shadow that hangs costs memory, never the clients.
 const MAX_COPIES: usize = 10_000;
@@ -35,7 +37,9 @@ pub fn wrap(next: NextProxy, shadow: NextProxy, timeout: Duration, log: NamedLog
 
 impl Shadow {
     async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
-        if let Ok(place) = self.free.clone().try_acquire_owned() {
+        if has_memory_for(&request.body)
+            && let Ok(place) = self.free.clone().try_acquire_owned()
+        {
             request.body.read(request.deadline).await?;
             let mut copy = request.copy();
             copy.deadline = Instant::now() + self.timeout;
@@ -51,6 +55,13 @@ impl Shadow {
         }
         self.next.call(request).await
     }
+}
+
+/// A copy outlives its client's request, and must not make the gateway reject that one or any other.
+fn has_memory_for(body: &ClientBody) -> bool {
+    let bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let budget = Reservation::default();
+    budget.check_body_size(bytes).is_ok() && budget.has_spare_room(bytes)
 }
 
 impl Proxy for Shadow {

@@ -7,7 +7,7 @@ mod response;
 
 use std::sync::{Arc, OnceLock};
 
-use http::header::{self, HeaderMap};
+use http::header::{self, HeaderMap, HeaderName};
 use http::{Method, Uri};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 pub use self::cache_control::has_directive;
 pub use self::response::{CachedResponse, Credentials, Freshness};
-use super::{Notes, Place, RetainedStates};
+use super::{Notes, Place, RetainedStates, auth_validator};
 use crate::config::{Backend, ServiceConfig};
 
 pub const NAMESPACE: &str = "qos/http-cache";
@@ -68,7 +68,12 @@ pub fn cache(place: &Place<'_>) -> Option<BackendCache> {
         None => Credentials::OfClient,
     };
     let store = store(place)?;
-    Some(BackendCache { store, credentials })
+    let claim_headers = auth_validator::claim_headers(place.endpoint?).into();
+    Some(BackendCache {
+        store,
+        credentials,
+        claim_headers,
+    })
 }
 
 fn store(place: &Place<'_>) -> Option<Arc<HttpCache>> {
@@ -98,6 +103,8 @@ fn store(place: &Place<'_>) -> Option<Arc<HttpCache>> {
 pub struct BackendCache {
     pub store: Arc<HttpCache>,
     pub credentials: Credentials,
+    /// The headers into which its endpoint propagates a token's claims.
+    pub claim_headers: Arc<[HeaderName]>,
 }
 
 /// Responses by method and URL.

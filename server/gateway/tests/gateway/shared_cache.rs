@@ -9,9 +9,17 @@ use tokio::io::AsyncWriteExt;
 
 use crate::raw::{self, read_head};
 use crate::support::*;
+use crate::tokens;
 
 /// A gateway whose backend numbers its responses in `X-Number`, and adds the `headers` of each. A conditional request gets 304.
 async fn cached(headers: fn(usize) -> &'static str) -> Gateway {
+    cached_behind(json!({}), headers).await
+}
+
+async fn cached_behind(
+    extra_config: serde_json::Value,
+    headers: fn(usize) -> &'static str,
+) -> Gateway {
     let responses = Arc::new(AtomicUsize::new(0));
     let serve = move |mut stream: tokio::net::TcpStream| {
         let responses = responses.clone();
@@ -34,8 +42,7 @@ async fn cached(headers: fn(usize) -> &'static str) -> Gateway {
         }
     };
     let backend = json!({"url_pattern": "/", "extra_config": {"qos/http-cache": {}}});
-    let endpoint =
-        json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend]});
+    let endpoint = json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend], "extra_config": extra_config});
     Gateway::with_endpoint(raw::backend(serve).await, endpoint)
 }
 
@@ -61,5 +68,64 @@ async fn a_cookie_that_comes_with_a_validation_reaches_one_client() {
         let response = gateway.exchange("GET /a", "").await;
         assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("body"));
         assert_eq!(response.contains("alice"), has_cookie, "{response}");
+    }
+}
+
+#[tokio::test]
+async fn a_response_to_propagated_claims_is_shared_only_if_it_says_so() {
+    let keys = tokens::key_file();
+    let validator = json!({"auth/validator": {
+        "alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true,
+        "cookie_key": "t", "propagate_claims": [["sub", "x-user"]],
+    }});
+    let unmarked = cached_behind(validator.clone(), |_| "Cache-Control: max-age=600").await;
+    let public = cached_behind(validator, |_| "Cache-Control: public, max-age=600").await;
+    for (gateway, numbers) in [(unmarked, [0, 0, 1]), (public, [0, 0, 0])] {
+        for (user, number) in ["ada", "ada", "bob"].into_iter().zip(numbers) {
+            let token = tokens::token("k", &json!({"sub": user}));
+            let response = gateway
+                .exchange("GET /a", &format!("Cookie: t={token}\r\n"))
+                .await;
+            assert!(
+                response.contains(&format!("X-Number: {number}")),
+                "{response}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_decompressed_download_cannot_be_resumed_with_compressed_ranges() {
+    let backend = raw::backend(|mut stream| async move {
+        let is_conditional = read_head(&mut stream)
+            .await
+            .unwrap()
+            .contains("If-None-Match");
+        let status = if is_conditional { 304 } else { 200 };
+        let head = format!(
+            "HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Encoding: gzip\r\nAccept-Ranges: bytes\r\nETag: \"1\"\r\n\r\n"
+        );
+        let mut encoder =
+            flate2::write::GzEncoder::new(head.into_bytes(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut encoder, b"plain").unwrap();
+        let _ = stream.write_all(&encoder.finish().unwrap()).await;
+    });
+    let address = backend.await;
+    for (extra_config, accepted) in [
+        (json!({}), ""),
+        (json!({"qos/http-cache": {}}), "Accept-Encoding: gzip\r\n"),
+    ] {
+        let backend = json!({"url_pattern": "/", "extra_config": extra_config});
+        let endpoint =
+            json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend]});
+        let gateway = Gateway::with_endpoint(address, endpoint);
+        for _ in 0..2 {
+            let response = gateway.exchange("GET /a", accepted).await;
+            assert!(
+                response.contains("plain") && response.contains("W/\"1\""),
+                "{response}"
+            );
+            assert!(!response.contains("Accept-Ranges"), "{response}");
+        }
     }
 }

@@ -384,3 +384,17 @@ async fn objects_of_an_answer_become_tokens_that_a_validator_takes() {
     assert_eq!(full["payload"], expected);
     assert_eq!(gateway.get("/fails").await.status, 400);
 }
+
+#[tokio::test]
+async fn a_client_cannot_send_a_propagated_header_with_underscores() {
+    let (backend, keys) = (Backend::start().await, key_file());
+    let validator = json!({"alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true, "propagate_claims": [["sub", "x-user"]]});
+    let endpoint = json!({"input_headers": ["*"], "extra_config": {"auth/validator": validator}});
+    let gateway = Gateway::with_endpoint(backend.address, endpoint);
+    let token = token("k", &json!({"sub": "ada"}));
+    let headers = format!("Authorization: Bearer {token}\r\nX_User: eve\r\nX_Other: 1\r\n");
+    gateway.exchange("GET /a", &headers).await;
+    let received =
+        ["x-user", "x_user", "x_other"].map(|it| backend.last().headers.contains_key(it));
+    assert_eq!(received, [true, false, true]);
+}

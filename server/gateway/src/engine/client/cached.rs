@@ -4,16 +4,21 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use http::{HeaderMap, Response, StatusCode, header};
+use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Body as _;
 
 use super::redirect::Hop;
 use super::{AnswerBody, CallError, HttpClient, Listener, is_packed};
 use crate::body_buffer::BodyBuffer;
+use crate::content_coding;
 use crate::engine::body::ClientBody;
 use crate::layers::qos_http_cache::{
     BackendCache, CachedResponse, Freshness, HttpCache, has_directive,
 };
+
+/// Marks a response that says nothing about the health of the backend's host.
+#[derive(Clone, Copy, Debug)]
+pub struct ServedByCache;
 
 impl HttpClient {
     /// As [`HttpClient::send`], unless the cache has the response.
@@ -34,13 +39,14 @@ impl HttpClient {
         let cached = cache.store.get(&key, &hop.headers);
         let cached = cached.map(|it| (it.freshness(&hop.headers, now), it));
         let stale = match cached {
-            Some((Freshness::Fresh, it)) => return Ok(from_cache(&it, it.headers_at(now))),
+            Some((Freshness::Fresh, it)) => return Ok(without_validation(&it, now)),
             Some((Freshness::Stale, it)) => Some(it),
             Some((Freshness::Unwanted, _)) | None => None,
         };
         if has_directive(&hop.headers, "only-if-cached") {
             let mut response = Response::new(AnswerBody::Kept(None));
             *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
+            response.extensions_mut().insert(ServedByCache);
             return Ok(response);
         }
         let Some(stale) = stale else {
@@ -53,7 +59,7 @@ impl HttpClient {
         hop.headers = unconditional;
         let has_failed = !sent.as_ref().is_ok_and(|it| !it.status().is_server_error());
         if has_failed && stale.is_usable_on_error(&hop.headers, now) {
-            return Ok(from_cache(&stale, stale.headers_at(now)));
+            return Ok(without_validation(&stale, now));
         }
         let mut response = sent?;
         if response.status() == StatusCode::NOT_MODIFIED {
@@ -62,6 +68,12 @@ impl HttpClient {
         }
         Ok(store(cache, key, &hop.headers, response))
     }
+}
+
+fn without_validation(cached: &CachedResponse, now: SystemTime) -> Response<AnswerBody> {
+    let mut response = from_cache(cached, cached.headers_at(now));
+    response.extensions_mut().insert(ServedByCache);
+    response
 }
 
 fn from_cache(cached: &CachedResponse, headers: HeaderMap) -> Response<AnswerBody> {
@@ -82,8 +94,7 @@ fn store(
     let (mut parts, mut body) = response.into_parts();
     // It is stored decompressed, so that every client can get it.
     if is_packed(&parts.headers) {
-        parts.headers.remove(header::CONTENT_ENCODING);
-        parts.headers.remove(header::CONTENT_LENGTH);
+        content_coding::mark_decompressed(&mut parts.headers);
         body = body.unpacked();
     }
     if !CachedResponse::is_storable(request, parts.status, &parts.headers, cache.credentials) {
@@ -91,6 +102,7 @@ fn store(
         return Response::from_parts(parts, body);
     }
     let mut entry = CachedResponse::new(request, parts.status, &parts.headers, cache.credentials);
+    entry.vary_by_identity(request, &cache.claim_headers);
     if let AnswerBody::Kept(Some(validated)) = &body {
         entry.body = validated.clone();
     }
@@ -108,7 +120,7 @@ fn store(
 /// Copies a body for the cache while it streams.
 struct BodyRecorder {
     cache: Arc<HttpCache>,
-    /// `None` once it is stored, or too large to be.
+    /// `None` once it is stored, or there is no memory to spare for it.
     pending: Option<(String, CachedResponse, BodyBuffer)>,
 }
 
@@ -116,6 +128,7 @@ impl Listener for BodyRecorder {
     fn add(&mut self, data: &Bytes) {
         if let Some((_, _, body)) = &mut self.pending
             && (!self.cache.has_room(body.as_slice().len() + data.len())
+                || !body.has_spare_room(data.len())
                 || body.push(data).is_err())
         {
             self.pending = None;

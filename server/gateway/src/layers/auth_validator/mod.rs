@@ -14,7 +14,7 @@ use std::time::SystemTime;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::{HeaderMap, HeaderValue, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use serde_json::Value;
 
 use super::auth_keys::KeySource;
@@ -97,6 +97,29 @@ pub fn wrap_service(
     Ok(next)
 }
 
+/// The headers of an endpoint's `propagate_claims`.
+pub fn claim_headers(endpoint: &Endpoint) -> Vec<HeaderName> {
+    let options = endpoint.extra.get("auth/validator");
+    let settings = options.and_then(|it| Settings::read(it, &mut Notes::default()));
+    let propagated = settings.into_iter().flat_map(|it| it.to_headers);
+    propagated.map(|(_, header)| header).collect()
+}
+
+/// CGI, PHP and WSGI backends read `X_Role` as `X-Role`.
+fn remove_in_any_spelling(headers: &mut HeaderMap, name: &HeaderName) {
+    fn normalized(name: &HeaderName) -> impl Iterator<Item = u8> {
+        name.as_str()
+            .bytes()
+            .map(|it| if it == b'_' { b'-' } else { it })
+    }
+    let spellings = headers
+        .keys()
+        .filter(|it| normalized(it).eq(normalized(name)));
+    for spelling in spellings.cloned().collect::<Vec<_>>() {
+        headers.remove(spelling);
+    }
+}
+
 fn parameters(endpoint: &Endpoint) -> Vec<(ClaimPath, String)> {
     let patterns = endpoint.backends.iter();
     let patterns = patterns.map(|backend| UrlPattern::compile(&backend.url_pattern));
@@ -154,6 +177,9 @@ impl Validator {
 
     /// Replaces whatever the client sent in these headers.
     fn tell_headers(&self, claims: &Claims, headers: &mut HeaderMap) -> Result<(), Denied> {
+        for (_, header) in &self.settings.to_headers {
+            remove_in_any_spelling(headers, header);
+        }
         for (path, header) in &self.settings.to_headers {
             headers.remove(header);
             let values = match self.settings.keeps_lists {

@@ -7,6 +7,7 @@ use http::StatusCode;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 use super::cache_control::{directive, has_directive, parse_seconds, seconds};
+use crate::content_coding;
 use crate::header_values::{self, detached};
 
 /// Estimates of the memory beside the texts, for an entry and for each of its headers.
@@ -76,10 +77,7 @@ impl CachedResponse {
         let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
         // Another backend of a shared cache may call the same URL without these credentials.
         let implied = (credentials == Credentials::OfGateway).then_some(header::AUTHORIZATION);
-        let varied = names.chain(implied).map(|name| {
-            let values = request.get_all(&name).iter().map(detached).collect();
-            (name, values)
-        });
+        let varied = names.chain(implied).map(|it| with_values(it, request));
         let headers = headers.iter();
         Self {
             status,
@@ -92,11 +90,32 @@ impl CachedResponse {
         }
     }
 
+    /// Limits it to requests with the same `Host`, which a modifier can set, and with the same propagated claims unless it is
+    /// marked for sharing. Claims stand in for the `Authorization` that the backend does not get.
+    pub fn vary_by_identity(&mut self, request: &HeaderMap, claim_headers: &[HeaderName]) {
+        let is_shared = ["public", "s-maxage"]
+            .iter()
+            .any(|it| has_directive(&self.headers, it));
+        let claims = claim_headers.iter().filter(|_| !is_shared).cloned();
+        self.varied.extend(
+            claims
+                .chain([header::HOST])
+                .map(|it| with_values(it, request)),
+        );
+    }
+
     /// Its headers, updated by those of a 304.
     pub fn validated_headers(&self, not_modified: &HeaderMap) -> HeaderMap {
         let mut updates = not_modified.clone();
-        updates.remove(header::CONTENT_LENGTH);
-        updates.remove(header::CONTENT_ENCODING);
+        // The stored body may be decompressed.
+        content_coding::remove_byte_references(&mut updates);
+        if self
+            .headers
+            .get(header::ETAG)
+            .is_some_and(content_coding::is_weak)
+        {
+            updates.remove(header::ETAG);
+        }
         let mut headers = self.headers.clone();
         headers.remove(header::AGE);
         headers.extend(updates);
@@ -202,6 +221,11 @@ impl CachedResponse {
     fn date(&self, name: HeaderName) -> Option<SystemTime> {
         httpdate::parse_http_date(&header_values::first_text(&self.headers, name)).ok()
     }
+}
+
+fn with_values(name: HeaderName, request: &HeaderMap) -> (HeaderName, Vec<HeaderValue>) {
+    let values = request.get_all(&name).iter().map(detached).collect();
+    (name, values)
 }
 
 #[cfg(test)]
