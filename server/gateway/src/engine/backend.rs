@@ -11,7 +11,7 @@ use tokio::time::timeout_at;
 use super::client::CallError;
 use super::escape;
 use super::exchange::{Answer, NextProxy, Proxy, Request};
-use super::failover::{AttemptProgress, HostPool, RetryState, RetryableRequest, Stage};
+use super::failover::{HostPool, ResponseTime, RetryState, RetryableRequest};
 use super::headers::Passing;
 use super::hosts::{Host, Hosts};
 use super::wildcards::REST;
@@ -32,6 +32,7 @@ pub struct Backend {
     hosts: Hosts,
     /// `None` without failover.
     pool: Option<Arc<HostPool>>,
+    response_time: ResponseTime,
     next: NextProxy,
 }
 
@@ -51,6 +52,7 @@ impl Backend {
             is_wildcard: place.endpoint.is_some_and(config::Endpoint::is_wildcard),
             hosts: Hosts::new(backend, place.statistics),
             pool: HostPool::of(backend, place),
+            response_time: ResponseTime::default(),
             next,
         })
     }
@@ -93,17 +95,17 @@ impl Backend {
         let hosts = self.hosts.all(deadline).await?;
         let request = RetryableRequest::new(request);
         let is_repeatable = is_safe && !request.has_streamed_body();
-        let mut retries = RetryState::new(pool, &hosts, deadline, is_repeatable);
+        let mut retries =
+            RetryState::new(pool, &hosts, &self.response_time, deadline, is_repeatable);
         let first = pool.choose(&hosts, &[], self.hosts.next_turn());
         let mut host = first.ok_or(CallError::NoAddress)?;
         loop {
-            let progress = AttemptProgress::default();
-            let deadline = retries.begin_attempt(&host);
+            let (progress, deadline) = retries.begin_attempt(&host);
             let result = self
                 .attempt(&host, request.attempt(&progress), deadline)
                 .await;
             let Some(failure) = progress.failure(&result, &pool.options.failure_statuses) else {
-                retries.finish(&host, matches!(progress.stage(), Stage::Responded(_)));
+                retries.finish(&host);
                 return result;
             };
             match retries.next_host(&host, failure, request.has_whole_body()) {
@@ -117,12 +119,20 @@ impl Backend {
         &self,
         host: &Host,
         mut request: Box<Request>,
-        deadline: tokio::time::Instant,
+        mut deadline: tokio::time::Instant,
     ) -> Result<Answer, CallError> {
         let recorder = CallRecorder::new(&host.series);
         request.url = Some(self.url(host, &request)?);
-        let called = timeout_at(deadline, self.next.call(request)).await;
-        let result = called.unwrap_or(Err(CallError::Timeout));
+        let (progress, request_deadline) = (request.progress.clone(), request.deadline);
+        let mut call = self.next.call(request);
+        let is_unsafe = || progress.as_ref().is_some_and(|it| it.is_unsafe());
+        let result = loop {
+            match timeout_at(deadline, &mut call).await {
+                // No other host may get this request, so `attempt_timeout` would only fail it sooner.
+                Err(_) if deadline < request_deadline && is_unsafe() => deadline = request_deadline,
+                called => break called.unwrap_or(Err(CallError::Timeout)),
+            }
+        };
         recorder.finish(&result);
         result
     }

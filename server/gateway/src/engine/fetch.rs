@@ -8,7 +8,9 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, Uri, header};
 
 use super::body::Body;
-use super::client::{AnswerBody, CallError, HttpClient, exchange, is_packed, without_credentials};
+use super::client::{
+    AnswerBody, CallError, HttpClient, ServedByCache, exchange, is_packed, without_credentials,
+};
 use super::decode;
 use super::exchange::{Answer, NextProxy, Proxy, Request};
 use super::failover::Stage;
@@ -90,7 +92,9 @@ impl Fetch {
             websocket::request_upgrade(&mut headers);
         }
         let set_stage = |stage| progress.iter().for_each(|it| it.set(stage));
-        set_stage(Stage::Waiting);
+        if let Some(progress) = &progress {
+            progress.begin_exchange(&method, &body);
+        }
         let mut response = match exchange(&self.client, method, url, headers, body).await {
             Ok(response) => response,
             Err(error) => {
@@ -103,7 +107,10 @@ impl Fetch {
                 return Err(error);
             }
         };
-        set_stage(Stage::Responded(response.status().as_u16()));
+        set_stage(match response.extensions().get() {
+            Some(ServedByCache) => Stage::NotStarted,
+            None => Stage::Responded(response.status().as_u16()),
+        });
         if let Some((modifier, sent)) = sent {
             modifier.change_answer(&mut response, &sent);
         }

@@ -38,7 +38,7 @@ enum State {
 enum End {
     Success,
     Failure,
-    /// The client went away, or the gateway's own limits rejected the request: that says nothing about the backend.
+    /// The client went away, the gateway's own limits rejected the request, or another host gets it: that says nothing about the backend.
     Abandoned,
 }
 
@@ -233,10 +233,13 @@ impl Layer {
             deadline: request.deadline,
             end: None,
         };
+        let progress = request.progress.clone();
         let result = self.next.call(request).await;
         trial.end = Some(match &result {
             Ok(_) => End::Success,
             Err(error) if error.limit_status().is_some() => End::Abandoned,
+            // One dead host must not open the breaker for the healthy ones.
+            Err(_) if progress.is_some_and(|it| it.will_be_retried()) => End::Abandoned,
             Err(_) => End::Failure,
         });
         result

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use hyper::Request;
 use serde_json::{Value, json};
@@ -215,14 +216,14 @@ async fn a_host_that_drops_uploads_is_ejected_and_one_that_waits_for_a_client_is
     gateway.apply_document(
         &document(&[first.address, second.address], &options).replace("60s", "200ms"),
     );
-    for body in [
-        "Content-Length: 9\r\n\r\nhalf",
-        "Transfer-Encoding: chunked\r\n\r\nno chunk\r\n",
+    for (body, status) in [
+        ("Content-Length: 9\r\n\r\nhalf", 500),
+        ("Transfer-Encoding: chunked\r\n\r\nno chunk\r\n", 400),
     ] {
         let mut stream = gateway
             .write(&format!("POST /a HTTP/1.1\r\nHost: x\r\n{body}"))
             .await;
-        assert_eq!(raw::status(&read_head(&mut stream).await.unwrap()), 500);
+        assert_eq!(raw::status(&read_head(&mut stream).await.unwrap()), status);
         assert!(ejected(&gateway).is_empty());
     }
 }
@@ -242,4 +243,95 @@ async fn in_a_rolling_restart_the_failing_host_takes_the_place_of_the_recovered_
         }
         assert_eq!(ejected(&gateway), [format!("http://{}", failing.address)]);
     }
+}
+
+/// With this `extra_config` in the backend of `GET /a`.
+fn start_with_layer(hosts: &[SocketAddr], options: &Value, layer: Value) -> Gateway {
+    let mut config: Value = serde_json::from_str(&document(hosts, options)).unwrap();
+    config["endpoints"][0]["backend"][0]["extra_config"] = layer;
+    let gateway = Gateway::unconfigured();
+    gateway.apply_document(&config.to_string());
+    gateway
+}
+
+#[tokio::test]
+async fn a_response_from_the_cache_speaks_neither_for_nor_against_its_host() {
+    let (failing, good) = (Backend::start().await, Backend::start().await);
+    let mut config: Value =
+        serde_json::from_str(&document(&[failing.address, good.address], &json!({}))).unwrap();
+    config["endpoints"][0]["backend"][0]["extra_config"] = json!({"qos/http-cache": {}});
+    config["endpoints"][0]["input_headers"] = json!(["Cache-Control"]);
+    let gateway = Gateway::unconfigured();
+    gateway.apply_document(&config.to_string());
+    let get_from_both = async |directive: &str| {
+        for _ in 0..2 {
+            gateway
+                .exchange("GET /a", &format!("Cache-Control: {directive}\r\n"))
+                .await;
+        }
+    };
+    for _ in 0..20 {
+        get_from_both("only-if-cached").await;
+    }
+    assert!(ejected(&gateway).is_empty());
+    get_from_both("max-stale").await;
+    failing.says("/user", 503, "application/json", "{}");
+    for _ in 0..6 {
+        get_from_both("max-stale").await;
+        post(&gateway, "{}").await;
+    }
+    assert_eq!(ejected(&gateway), [format!("http://{}", failing.address)]);
+}
+
+#[tokio::test]
+async fn a_get_that_a_script_turns_into_a_post_is_sent_once_and_gets_all_of_its_time() {
+    let good = Backend::start().await;
+    let script = json!({"modifier/lua-backend": {"pre": "request.load():method('POST')"}});
+    for (status, expected) in [(504, 500), (200, 200)] {
+        let slow = raw::backend(move |mut stream| async move {
+            read_head(&mut stream).await;
+            tokio::time::sleep(Duration::from_millis(2_200)).await;
+            let response = format!("HTTP/1.1 {status} -\r\n\r\n{{}}");
+            let _ = stream.write_all(response.as_bytes()).await;
+        });
+        let options = json!({"attempt_timeout": "2s"});
+        let gateway = start_with_layer(&[slow.await, good.address], &options, script.clone());
+        assert_eq!(
+            (gateway.get("/a").await.status, good.asked()),
+            (expected, 0)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_host_that_hangs_is_ejected_although_its_clients_give_up_first() {
+    let good = Backend::start().await;
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let hanging = silent.local_addr().unwrap();
+    let gateway = start(&[good.address, hanging], &json!({"max_failures": 1}));
+    let started = std::time::Instant::now();
+    assert_eq!(gateway.get("/a").await.status, 200);
+    let overdue = 4 * started.elapsed() + Duration::from_millis(250);
+    let client = gateway.write("GET /a HTTP/1.1\r\nHost: x\r\n\r\n").await;
+    let _accepted = silent.accept().await.unwrap();
+    tokio::time::sleep(overdue).await;
+    drop(client);
+    eventually("an ejection", || !ejected(&gateway).is_empty()).await;
+    assert_eq!(ejected(&gateway), [format!("http://{hanging}")]);
+}
+
+#[tokio::test]
+async fn a_circuit_breaker_counts_only_the_failures_that_no_other_host_makes_up_for() {
+    let (good, (_socket, refusing)) = (Backend::start().await, closed_port());
+    let (unavailable, _) = scripted_host("HTTP/1.1 503 -\r\n\r\n".into()).await;
+    let breaker = json!({"qos/circuit-breaker": {"max_errors": 0, "timeout": 3_600}});
+    let gateway = start_with_layer(&[refusing, unavailable, good.address], &json!({}), breaker);
+    for _ in 0..3 {
+        assert_eq!(gateway.get("/a").await.status, 200);
+    }
+    good.says("/user", 503, "application/json", "{}");
+    for _ in 0..3 {
+        assert_eq!(gateway.get("/a").await.status, 500);
+    }
+    assert_eq!(good.asked(), 4, "the breaker is open");
 }

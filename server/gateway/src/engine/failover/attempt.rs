@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use http::Method;
 use hyper::body::{Body, Frame, SizeHint};
 
 use super::HostFailure;
@@ -16,7 +17,7 @@ use crate::engine::exchange::{Answer, Request};
 /// How far the exchange with the host got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
-    /// A layer has ended the call, such as an open circuit breaker.
+    /// A layer has ended the call, such as an open circuit breaker or the cache.
     #[default]
     NotStarted,
     Waiting,
@@ -26,7 +27,7 @@ pub enum Stage {
 }
 
 /// The stage of an attempt. The innermost layer sets it, because the others turn statuses and errors into one another.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct AttemptProgress(Arc<Mutex<Progress>>);
 
 #[derive(Debug, Default)]
@@ -34,9 +35,57 @@ struct Progress {
     stage: Stage,
     /// Whether the client's body has failed, or is being waited for.
     is_held_by_client: bool,
+    /// Whether the host gets a request that must not be sent twice. A script or a modifier can make one of a GET.
+    is_unsafe: bool,
+    retry: RetryConditions,
+}
+
+/// The failures of an attempt after which another host gets the request.
+#[derive(Debug, Default)]
+pub struct RetryConditions {
+    pub if_unsent: bool,
+    /// After a broken connection, or one of `statuses`.
+    pub if_sent: bool,
+    pub statuses: Vec<u16>,
 }
 
 impl AttemptProgress {
+    pub fn new(retry: RetryConditions) -> Self {
+        Self(Arc::new(Mutex::new(Progress {
+            retry,
+            ..Progress::default()
+        })))
+    }
+
+    /// Notes the request as it goes to the host.
+    pub fn begin_exchange(&self, method: &Method, body: &ClientBody) {
+        let mut progress = lock(&self.0);
+        progress.stage = Stage::Waiting;
+        progress.is_unsafe = !method.is_safe() || !body.is_none();
+    }
+
+    pub fn is_unsafe(&self) -> bool {
+        lock(&self.0).is_unsafe
+    }
+
+    /// Whether the host, and not the client's body, is being waited for.
+    pub fn is_waiting_for_host(&self) -> bool {
+        let progress = lock(&self.0);
+        progress.stage == Stage::Waiting && !progress.is_held_by_client
+    }
+
+    /// Whether the attempt has failed in a way that makes another host decide the request's outcome.
+    pub fn will_be_retried(&self) -> bool {
+        let progress = lock(&self.0);
+        let may_repeat = progress.retry.if_sent && !progress.is_unsafe;
+        match progress.stage {
+            Stage::Unsent => progress.retry.if_unsent,
+            Stage::Broken => may_repeat,
+            Stage::Responded(status) => may_repeat && progress.retry.statuses.contains(&status),
+            Stage::NotStarted | Stage::Waiting => false,
+        }
+    }
+
     pub fn set(&self, stage: Stage) {
         lock(&self.0).stage = stage;
     }

@@ -5,6 +5,7 @@
 mod attempt;
 mod health_check;
 mod pool_state;
+mod response_time;
 mod retry;
 
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
@@ -14,6 +15,7 @@ use krakend_redact::without_secrets;
 use tokio::time::Instant;
 
 pub use attempt::{AttemptProgress, LazyBody, RetryableRequest, Stage};
+pub use response_time::ResponseTime;
 pub use retry::RetryState;
 
 use super::client::HttpClient;

@@ -4,18 +4,22 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::{HostFailure, HostPool};
+use super::attempt::RetryConditions;
+use super::{AttemptProgress, HostFailure, HostPool, ResponseTime, Stage};
 use crate::engine::hosts::Host;
 
 /// The attempts of one request.
 pub struct RetryState<'p> {
     pool: &'p HostPool,
     hosts: &'p [Arc<Host>],
+    response_time: &'p ResponseTime,
     deadline: Instant,
     /// Whether the request may be sent again after a host has received it.
     is_repeatable: bool,
     has_budget: bool,
     attempt_began: Instant,
+    /// The attempt at the last host of `tried`, until it has a result.
+    in_flight: Option<AttemptProgress>,
     tried: Vec<Arc<Host>>,
     /// Failures that the request itself may have caused. They count once another host has served it.
     suspects: Vec<(Arc<Host>, HostFailure)>,
@@ -25,12 +29,15 @@ impl<'p> RetryState<'p> {
     pub fn new(
         pool: &'p HostPool,
         hosts: &'p [Arc<Host>],
+        response_time: &'p ResponseTime,
         deadline: Instant,
         is_repeatable: bool,
     ) -> Self {
         Self {
             pool,
             hosts,
+            response_time,
+            in_flight: None,
             deadline,
             is_repeatable,
             has_budget: pool.deposit(),
@@ -44,24 +51,32 @@ impl<'p> RetryState<'p> {
         self.tried.len() <= self.pool.options.retries
     }
 
-    /// Returns the attempt's deadline. The last possible attempt gets all of the request's time.
-    pub fn begin_attempt(&mut self, host: &Arc<Host>) -> Instant {
+    /// Returns the attempt's progress and deadline. The last possible attempt gets all of the request's time.
+    pub fn begin_attempt(&mut self, host: &Arc<Host>) -> (AttemptProgress, Instant) {
         self.tried.push(host.clone());
         self.attempt_began = Instant::now();
-        let may_retry = self.has_retries()
-            && self.is_repeatable
-            && self.has_budget
-            && self.pool.choose(self.hosts, &self.tried, 0).is_some();
-        let timeout = self.pool.options.attempt_timeout.filter(|_| may_retry);
-        timeout.map_or(self.deadline, |it| {
+        let options = &self.pool.options;
+        let if_unsent =
+            self.has_retries() && self.pool.choose(self.hosts, &self.tried, 0).is_some();
+        let if_sent = if_unsent && self.is_repeatable && self.has_budget;
+        let progress = AttemptProgress::new(RetryConditions {
+            if_unsent,
+            if_sent,
+            statuses: options.failure_statuses.clone(),
+        });
+        self.in_flight = Some(progress.clone());
+        let timeout = options.attempt_timeout.filter(|_| if_sent);
+        let deadline = timeout.map_or(self.deadline, |it| {
             self.deadline.min(self.attempt_began + it)
-        })
+        });
+        (progress, deadline)
     }
 
     /// Ends the request after an attempt in which the host did not fail.
-    pub fn finish(self, host: &Host, has_responded: bool) {
-        if has_responded {
+    pub fn finish(mut self, host: &Host) {
+        if let Some(Stage::Responded(_)) = self.in_flight.take().map(|it| it.stage()) {
             self.pool.record_success(host, self.attempt_began);
+            self.response_time.record(self.attempt_began.elapsed());
         }
         for (suspect, failure) in &self.suspects {
             self.pool.record_failure(suspect, *failure, self.hosts);
@@ -76,6 +91,7 @@ impl<'p> RetryState<'p> {
         has_whole_body: bool,
     ) -> Option<Arc<Host>> {
         let pool = self.pool;
+        self.is_repeatable &= !self.in_flight.take().is_some_and(|it| it.is_unsafe());
         if failure.may_be_overload() {
             self.suspects.push((failed.clone(), failure));
         } else {
@@ -92,5 +108,20 @@ impl<'p> RetryState<'p> {
             pool.record_failure(suspect, *failure, self.hosts);
         }
         next
+    }
+}
+
+/// Clients often give up before the endpoint's timeout, and a host that hangs would then never fail.
+impl Drop for RetryState<'_> {
+    fn drop(&mut self) {
+        // If an earlier host has failed this request too, the request is the likely cause.
+        if let (Some(attempt), Some(host), []) =
+            (&self.in_flight, self.tried.last(), &self.suspects[..])
+            && attempt.is_waiting_for_host()
+            && self.response_time.is_overdue(self.attempt_began.elapsed())
+        {
+            self.pool
+                .record_failure(host, HostFailure::Timeout, self.hosts);
+        }
     }
 }
