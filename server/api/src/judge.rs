@@ -85,7 +85,7 @@ pub struct ExternalCheckRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RolloutNote {
-    /// `suspected`, `expected`, `fails-alike`, `no-baseline` or `check-passed`; more may be added.
+    /// `suspected`, `expected`, `fails-alike`, `no-baseline`, `additional-requests` or `check-passed`; more may be added.
     pub kind: String,
     pub message: String,
 }

@@ -71,6 +71,11 @@ pub enum Note {
         name: String,
         text: String,
     },
+    /// Its new failures come on top of its usual successes.
+    AdditionalRequests {
+        of: Subject,
+        new: Share,
+    },
 }
 
 impl Comparison {
@@ -89,13 +94,16 @@ impl Note {
             Self::FailsAlike { .. } => "fails-alike",
             Self::NoBaseline { .. } => "no-baseline",
             Self::CheckPassed { .. } => "check-passed",
+            Self::AdditionalRequests { .. } => "additional-requests",
         }
     }
 
     pub fn subject(&self) -> Option<&Subject> {
         match self {
             Self::Suspected(reason) | Self::Expected(reason) => reason.subject(),
-            Self::FailsAlike { of, .. } | Self::NoBaseline { of, .. } => Some(of),
+            Self::FailsAlike { of, .. }
+            | Self::NoBaseline { of, .. }
+            | Self::AdditionalRequests { of, .. } => Some(of),
             Self::CheckPassed { .. } => None,
         }
     }
@@ -121,6 +129,10 @@ impl fmt::Display for Note {
                 "{of} is not judged: {new} fail, and there are no requests to compare with"
             ),
             Self::CheckPassed { name, text } => write!(f, "check {name} passed: {text}"),
+            Self::AdditionalRequests { of, new } => write!(
+                f,
+                "{of}: {new} fail, but as many succeed as before, which points to a new client and does not block"
+            ),
         }
     }
 }

@@ -8,6 +8,7 @@
 //! thresholds in this folder: run it after changing one.
 
 mod assessment;
+mod client_errors;
 mod comparison;
 mod latency;
 mod outage;
@@ -19,10 +20,10 @@ mod target;
 mod volume;
 
 use super::evidence::{Interval, NodeObservation};
-use super::{Change, FindingKind, History, Impact, JudgeOptions, Reason, Rollout, Subject};
+use super::{Change, FindingKind, History, Impact, JudgeOptions, Reason, Rollout, Share, Subject};
 use crate::series::Kind;
 use crate::{ClusterState, Millis};
-use assessment::{Certainty, Context, MIN_BASELINE};
+use assessment::{Certainty, Context, MIN_BASELINE, Series};
 pub use comparison::{ComparedEndpoint, Comparison, ComparisonDetails, Figures, Note};
 use statistics::Statistics;
 pub(super) use statistics::total_requests;
@@ -91,6 +92,12 @@ struct Findings {
 }
 
 impl Findings {
+    /// The share on the switched nodes, without the intervals of an outage.
+    fn outside_outages(&self, series: &Series) -> Share {
+        let intervals = series.intervals.iter().zip(&self.outages);
+        intervals.filter(|it| !it.1).map(|it| it.0.new).sum()
+    }
+
     fn add(&mut self, reason: Reason, certainty: Certainty, is_expected: bool) {
         match certainty {
             Certainty::Confirmed if is_expected => {
@@ -200,7 +207,7 @@ fn find(
         all,
         &mut findings,
     );
-    statuses::client_errors(case, endpoints, &mut findings);
+    client_errors::find(case, endpoints, &mut findings);
     statuses::redirects(case, endpoints, &mut findings);
     statuses::rejections_gone(case, endpoints, &mut findings);
     // The two engines use memory, and count their backends' errors, each in its own way.

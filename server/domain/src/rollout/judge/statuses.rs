@@ -1,16 +1,16 @@
-//! Findings about status codes: more 5xx, more 4xx, redirects, and rejections that are gone.
+//! Findings about status codes: more 5xx, redirects, and rejections that are gone.
 
 use super::assessment::{Certainty, Difference, MIN_BASELINE, Series, Threshold};
 use super::statistics::{Metric, MissFailures, count, is_rejection};
 use super::target::Target;
-use super::{Case, Findings, Note};
+use super::{Case, Findings, Note, volume};
 use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
 use crate::series::Cells;
 
 const ERROR_ODDS: f64 = 1.5;
 /// Backends vary over time. Without old nodes, nothing shows by how much they do now.
 const UNCONTROLLED_ERROR_ODDS: f64 = 1.8;
-const CLIENT_ERROR_ODDS: f64 = 1.8;
+pub(super) const CLIENT_ERROR_ODDS: f64 = 1.8;
 /// Redirects are normal responses, so only a gross increase counts.
 const REDIRECT_MARGIN: f64 = 0.2;
 /// Rejections are gone when they fall to a fifth.
@@ -32,7 +32,7 @@ pub(super) fn server_errors(cells: &Cells<'_>) -> Share {
 }
 
 /// Rejected requests never reach a backend, so a changed validator or limit must not move the share.
-fn of_admitted(is_wanted: impl Fn(u64) -> bool) -> impl Fn(&Cells<'_>) -> Share {
+pub(super) fn of_admitted(is_wanted: impl Fn(u64) -> bool) -> impl Fn(&Cells<'_>) -> Share {
     move |cells| Share {
         some: count(cells, |it| !is_rejection(it) && is_wanted(it)),
         all: count(cells, |it| !is_rejection(it)),
@@ -47,7 +47,7 @@ pub(super) fn failed_calls(cells: &Cells<'_>) -> Share {
     }
 }
 
-fn of_statuses(is_wanted: impl Fn(u64) -> bool) -> impl Fn(&Cells<'_>) -> Share {
+pub(super) fn of_statuses(is_wanted: impl Fn(u64) -> bool) -> impl Fn(&Cells<'_>) -> Share {
     move |cells| Share {
         some: count(cells, &is_wanted),
         all: count(cells, |_| true),
@@ -78,6 +78,11 @@ pub(super) fn errors(
     for target in targets {
         let (impact, of) = (&target.impact, target.subject.clone());
         let mut series = target.failures(metric);
+        if !impact.is_changed && volume::are_failures_additional(&series) {
+            let new = series.new_total();
+            findings.notes.push(Note::AdditionalRequests { of, new });
+            continue;
+        }
         // The day includes other versions and failed attempts, so it can show that something worked, but excuses nothing.
         let day = target.statistics.of_day(metric);
         if baseline(&series).all < MIN_BASELINE && day.part() < FAILING_SHARE {
@@ -109,9 +114,11 @@ pub(super) fn errors(
             if !is_expected {
                 unjudged = unjudged + new;
             }
-            let intervals = series.intervals.iter().zip(&findings.outages);
-            let calm = intervals.filter(|it| !(impact.is_added && *it.1));
-            let calm = calm.map(|it| it.0.new).sum();
+            let calm = if impact.is_added {
+                findings.outside_outages(&series)
+            } else {
+                new
+            };
             if findings.has_baseline && impact.is_changed && mostly_fails(calm, MIN_BASELINE) {
                 findings.add(
                     Reason::Errors { of, new, old },
@@ -174,7 +181,7 @@ pub(super) fn failed_alike(series: &Series) -> Option<Share> {
 }
 
 /// A cold cache passes on the failures that a warm one hides.
-fn cold_floor(target: &Target<'_>, metric: Metric<'_>) -> f64 {
+pub(super) fn cold_floor(target: &Target<'_>, metric: Metric<'_>) -> f64 {
     if !target.impact.has_cache {
         return 0.0;
     }
@@ -190,7 +197,7 @@ fn cold_floor(target: &Target<'_>, metric: Metric<'_>) -> f64 {
     (tolerated * new.all as f64 / requests as f64).min(MAX_COLD_SHARE)
 }
 
-fn baseline(series: &Series) -> Share {
+pub(super) fn baseline(series: &Series) -> Share {
     series.old_total() + series.past_total()
 }
 
@@ -200,96 +207,6 @@ fn is_failing(share: Share) -> bool {
 
 pub(super) fn mostly_fails(share: Share, min_requests: u64) -> bool {
     share.all >= min_requests && share.part() > 0.5
-}
-
-/// Only a changed endpoint can reject other requests than before; on the others, clients are the cause.
-pub(super) fn client_errors(case: &Case<'_>, targets: &[Target<'_>], findings: &mut Findings) {
-    let threshold = Threshold {
-        odds: CLIENT_ERROR_ODDS,
-        margin: case.options.settings.client_error_margin(),
-        floor: 0.0,
-        is_touched: true,
-        follows_clients: true,
-        starts_at_switch: true,
-    };
-    let (mut pooled, mut pooled_targets) = (Series::default(), 0);
-    for target in targets.iter().filter(|it| it.impact.is_changed) {
-        let impact = &target.impact;
-        // Requests that used to fail outright may well get 4xx after a fix.
-        let errors = target.statistics.series(&server_errors);
-        let fixed_share = baseline(&errors).part() - errors.new_total().part();
-        let is_fix = fixed_share >= FAILING_SHARE;
-        let margin = threshold.margin + if is_fix { fixed_share } else { 0.0 };
-        let threshold = Threshold {
-            margin,
-            ..threshold
-        };
-        // A refilled quota must not move the share.
-        let counts = |status: u64| status != 429 || impact.limit_changed;
-        let among = |is_wanted: fn(u64) -> bool| {
-            move |cells: &Cells<'_>| Share {
-                some: count(cells, |it| counts(it) && is_wanted(it)),
-                all: count(cells, counts),
-            }
-        };
-        let all = target.failures(&among(|it| it / 100 == 4));
-        let passed_on = of_admitted(|it| it / 100 == 4);
-        let floor = cold_floor(target, &passed_on);
-        let found = [
-            target
-                .failures(&passed_on)
-                .assess(Threshold { floor, ..threshold }, findings.context),
-            (target.statistics.series(&among(is_rejection))).assess(threshold, findings.context),
-        ];
-        let is_expected = target.is_expected(case, FindingKind::ClientErrors);
-        if let Some(found) = found
-            .into_iter()
-            .rev()
-            .flatten()
-            .max_by_key(|it| it.certainty)
-        {
-            let (of, new, old) = (target.subject.clone(), found.new, found.baseline);
-            findings.add(
-                Reason::ClientErrors { of, new, old },
-                found.certainty,
-                is_expected,
-            );
-        }
-        // A mistyped `url_pattern` cannot be told from a lookup that seldom finds anything.
-        let new = target.failures(&passed_on).new_total();
-        if impact.is_added && mostly_fails(new, MIN_BASELINE) {
-            let of = target.subject.clone();
-            findings.notes.push(Note::NoBaseline { of, new });
-        }
-        if !is_expected && !is_fix && !impact.is_added && !impact.has_cache {
-            pooled.add(&all);
-            pooled_targets += 1;
-        }
-    }
-    let found = pooled.assess(threshold, findings.context);
-    let found = found.filter(|_| pooled_targets > 1);
-    let locked_out = lockouts(targets).assess(threshold, findings.context);
-    for found in [found, locked_out].into_iter().flatten() {
-        let of = Subject::AllEndpoints;
-        let is_expected = case.accepts(FindingKind::ClientErrors, Some(&of));
-        let (new, old) = (found.new, found.baseline);
-        findings.add(
-            Reason::ClientErrors { of, new, old },
-            found.certainty,
-            is_expected,
-        );
-    }
-}
-
-/// The rejected handshakes and oversized heads among all requests. They belong to no endpoint, and ordinary 4xx would hide them.
-fn lockouts(targets: &[Target<'_>]) -> Series {
-    let mut all = Series::default();
-    for target in targets {
-        let can_lock_out = target.is_unrouted() && target.impact.listener_changed;
-        let metric = of_statuses(|it| can_lock_out && matches!(it, 400 | 431));
-        all.add(&target.statistics.series(&metric));
-    }
-    all
 }
 
 /// A redirect loop, as from `ssl_redirect` behind a balancer that ends TLS, looks healthy otherwise.

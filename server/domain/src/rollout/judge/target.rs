@@ -26,7 +26,7 @@ pub(super) struct Target<'a> {
     /// For a backend that takes over calls from others.
     pub moved_calls: Option<MovedCalls<'a>>,
     /// Whether it is an endpoint whose changed checks or limits reject clearly more requests.
-    rejects_more: bool,
+    pub rejects_more: bool,
 }
 
 /// The backends between which a change moves calls.

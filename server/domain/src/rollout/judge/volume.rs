@@ -16,6 +16,9 @@ const BROKEN_SHARE: f64 = 0.9;
 /// An endpoint is starved with less than this part of the responses that it should have, if those are at least so many.
 const STARVED_PART: f64 = 0.25;
 const MIN_EXPECTED_RESPONSES: f64 = 20.0;
+/// Fewer additional failures for each expected success are within the usual shifts of traffic between nodes.
+const MIN_ADDITIONAL_PART: f64 = 0.15;
+const MIN_ADDITIONAL_FAILURES: f64 = 5.0;
 
 /// A count of the switched nodes, and of each baseline that exists, out of all their requests.
 struct Rates {
@@ -92,4 +95,26 @@ pub(super) fn is_starved(endpoint: &Target<'_>, totals: &Statistics<'_>) -> bool
     let usual = baselines.into_iter().map(Share::part).reduce(f64::min);
     let expected = usual.unwrap_or(0.0) * new.all as f64;
     expected >= MIN_EXPECTED_RESPONSES && (new.some as f64) < STARVED_PART * expected
+}
+
+/// Whether the switched nodes have kept their part of the fleet's successes, so that their new failures are further requests, as of a
+/// scanner. Clients that retry on the same node look alike, so this excuses only a change that is an unlikely cause.
+pub(super) fn are_failures_additional(series: &Series) -> bool {
+    let successes = |it: Share| it.inverted().some as f64;
+    let (new, old) = (series.new_total(), series.old_total());
+    let references = [series.latest_past, series.peers_past, old];
+    if references
+        .iter()
+        .any(|it| it.inverted().some < MIN_BASELINE)
+    {
+        return false;
+    }
+    let expected = successes(old) * successes(series.latest_past) / successes(series.peers_past);
+    let usual_odds = |it: Share| it.some as f64 / successes(it);
+    let additional =
+        new.some as f64 - expected * usual_odds(old).max(usual_odds(series.latest_past));
+    let lost = expected - successes(new);
+    // With many more successes, the node has other traffic than before, and its part says nothing.
+    additional >= MIN_ADDITIONAL_FAILURES.max(MIN_ADDITIONAL_PART * expected)
+        && lost.abs() < additional.min(expected) / 2.0
 }

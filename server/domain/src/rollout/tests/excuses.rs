@@ -2,12 +2,12 @@
 
 use super::*;
 
-const UNCHANGED: [bool; 2] = [false, false];
-const CHANGED: [bool; 2] = [true, false];
-const WITH_OTHER_BACKENDS: [bool; 2] = [true, true];
+pub(super) const UNCHANGED: [bool; 2] = [false, false];
+pub(super) const CHANGED: [bool; 2] = [true, false];
+pub(super) const WITH_OTHER_BACKENDS: [bool; 2] = [true, true];
 
 /// `/orders` and `/users` call the same backend.
-fn sharing_a_backend(changes: [[bool; 2]; 2]) -> Impact {
+pub(super) fn sharing_a_backend(changes: [[bool; 2]; 2]) -> Impact {
     let endpoints = ["/orders", "/users"].into_iter().zip(changes);
     let endpoints = endpoints.map(|(path, [is_changed, backends_changed])| {
         let impact = EndpointImpact {
@@ -22,7 +22,7 @@ fn sharing_a_backend(changes: [[bool; 2]; 2]) -> Impact {
     Impact(endpoints.collect())
 }
 
-fn outcome(impact: Impact, options: JudgeOptions, traffic: [Traffic; 2]) -> Phase {
+pub(super) fn outcome(impact: Impact, options: JudgeOptions, traffic: [Traffic; 2]) -> Phase {
     let traffic = |_, version: u64| traffic[version as usize - 1].clone();
     let mut world = World::new(3, Some(canary_of_one()));
     world.impact = impact;
@@ -392,62 +392,5 @@ fn a_status_that_clients_get_is_judged_at_the_endpoint_and_not_as_a_failed_call(
         orders.or_default().mirrors_backend_status = is_mirrored;
         let found = outcome(impact, JudgeOptions::default(), traffic);
         assert_eq!(found, phase, "{is_mirrored}, {status}");
-    }
-}
-
-#[test]
-fn requests_without_a_route_count_only_if_a_removed_endpoint_had_clients() {
-    for (requests, phase) in [(0, Phase::Complete), (100, Phase::RolledBack)] {
-        let mut impact = sharing_a_backend([CHANGED, CHANGED]);
-        let users = impact.0.entry(("/users".into(), "GET".into()));
-        users.or_default().is_removed = true;
-        let unrouted = ("(no route)".into(), String::new());
-        impact.0.insert(unrouted, EndpointImpact::default());
-        let mut before = Traffic::of(&[("/orders", 200, 200), ("/users", 200, requests)]);
-        before.answers.retain(|it| it.2 > 0);
-        let after = Traffic::of(&[
-            ("/orders", 200, 200),
-            ("(no route)", 404, 100),
-            ("(no route)", 400, 50),
-        ]);
-        // A single node has no peers whose clients would show the removal.
-        let mut world = World::new(1, Some(canary_of_one()));
-        world.impact = impact;
-        world.run(180, |_| before.clone());
-        world.publish(2, How::default()).expect("published");
-        world.run(300, |_| after.clone());
-        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
-    }
-}
-
-#[test]
-fn an_endpoint_that_gave_404_may_have_its_backend_s_usual_errors_once_it_is_repaired() {
-    for (errors, phase) in [(10, Phase::Complete), (150, Phase::RolledBack)] {
-        let before = Traffic::of(&[("/orders", 404, 200)]);
-        let after = Traffic::of(&[("/orders", 200, 200 - errors), ("/orders", 500, errors)]);
-        let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
-        let found = outcome(impact, JudgeOptions::default(), [before, after]);
-        assert_eq!(found, phase, "{errors}");
-    }
-}
-
-#[test]
-fn an_added_endpoint_is_judged_after_an_outage_and_not_by_it() {
-    for (status_after, phase) in [(200, Phase::Complete), (500, Phase::RolledBack)] {
-        let traffic = |orders, users| {
-            move |version: u64| {
-                Traffic::of(&[("/orders", orders, 200), ("/users", users, 50)][..version as usize])
-            }
-        };
-        let mut world = World::new(3, Some(canary_of_one()));
-        world.impact = sharing_a_backend([UNCHANGED, CHANGED]);
-        let users = world.impact.0.entry(("/users".into(), "GET".into()));
-        users.or_default().is_added = true;
-        world.run(180, traffic(200, 200));
-        world.publish(2, How::default()).expect("published");
-        world.run(120, traffic(500, 500));
-        assert_ne!(world.rollout().phase, Phase::RolledBack);
-        world.run(400, traffic(200, status_after));
-        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
     }
 }

@@ -1,5 +1,6 @@
 //! A fleet in a test's hand: the real state, planner and judge, with made nodes.
 
+mod attribution;
 mod baselines;
 mod courses;
 mod excuses;

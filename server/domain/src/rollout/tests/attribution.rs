@@ -1,0 +1,109 @@
+//! Whether failures are put down to the version, to its clients, or to its backends.
+
+use super::excuses::{CHANGED, UNCHANGED, WITH_OTHER_BACKENDS, outcome, sharing_a_backend};
+use super::*;
+
+#[test]
+fn requests_without_a_route_count_only_if_a_removed_endpoint_had_clients() {
+    for (requests, phase) in [(0, Phase::Complete), (100, Phase::RolledBack)] {
+        let mut impact = sharing_a_backend([CHANGED, CHANGED]);
+        let users = impact.0.entry(("/users".into(), "GET".into()));
+        users.or_default().is_removed = true;
+        let unrouted = ("(no route)".into(), String::new());
+        impact.0.insert(unrouted, EndpointImpact::default());
+        let mut before = Traffic::of(&[("/orders", 200, 200), ("/users", 200, requests)]);
+        before.answers.retain(|it| it.2 > 0);
+        let after = Traffic::of(&[
+            ("/orders", 200, 200),
+            ("(no route)", 404, 100),
+            ("(no route)", 400, 50),
+        ]);
+        // A single node has no peers whose clients would show the removal.
+        let mut world = World::new(1, Some(canary_of_one()));
+        world.impact = impact;
+        world.run(180, |_| before.clone());
+        world.publish(2, How::default()).expect("published");
+        world.run(300, |_| after.clone());
+        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    }
+}
+
+#[test]
+fn an_endpoint_that_gave_404_may_have_its_backend_s_usual_errors_once_it_is_repaired() {
+    for (errors, phase) in [(10, Phase::Complete), (150, Phase::RolledBack)] {
+        let before = Traffic::of(&[("/orders", 404, 200)]);
+        let after = Traffic::of(&[("/orders", 200, 200 - errors), ("/orders", 500, errors)]);
+        let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
+        let found = outcome(impact, JudgeOptions::default(), [before, after]);
+        assert_eq!(found, phase, "{errors}");
+    }
+}
+
+#[test]
+fn an_added_endpoint_is_judged_after_an_outage_and_not_by_it() {
+    for (status_after, phase) in [(200, Phase::Complete), (500, Phase::RolledBack)] {
+        let traffic = |orders, users| {
+            move |version: u64| {
+                Traffic::of(&[("/orders", orders, 200), ("/users", users, 50)][..version as usize])
+            }
+        };
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.impact = sharing_a_backend([UNCHANGED, CHANGED]);
+        let users = world.impact.0.entry(("/users".into(), "GET".into()));
+        users.or_default().is_added = true;
+        world.run(180, traffic(200, 200));
+        world.publish(2, How::default()).expect("published");
+        world.run(120, traffic(500, 500));
+        assert_ne!(world.rollout().phase, Phase::RolledBack);
+        world.run(400, traffic(200, status_after));
+        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    }
+}
+
+#[test]
+fn a_scanner_on_the_canary_is_told_from_a_fault_by_the_successes_that_remain() {
+    for (change, status, successes, phase) in [
+        (UNCHANGED, 500, 200, Phase::Complete),
+        (UNCHANGED, 500, 100, Phase::RolledBack),
+        (CHANGED, 404, 200, Phase::Complete),
+        (CHANGED, 404, 100, Phase::RolledBack),
+        (CHANGED, 500, 200, Phase::RolledBack),
+        (WITH_OTHER_BACKENDS, 404, 200, Phase::RolledBack),
+    ] {
+        let mut impact = sharing_a_backend([change, UNCHANGED]);
+        impact
+            .0
+            .values_mut()
+            .for_each(|it| it.limit_changed = false);
+        let before = Traffic::of(&[("/orders", 200, 200)]);
+        let after = Traffic {
+            backend_errors: if status == 500 { 100 } else { 0 },
+            ..Traffic::of(&[("/orders", 200, successes), ("/orders", status, 100)])
+        };
+        let found = outcome(impact, JudgeOptions::default(), [before, after]);
+        assert_eq!(found, phase, "{change:?}, {status}, {successes}");
+    }
+}
+
+#[test]
+fn an_added_endpoint_fails_if_its_clients_give_up_and_not_if_they_find_nothing() {
+    for (status, phase) in [(499, Phase::RolledBack), (404, Phase::Complete)] {
+        let mut impact = sharing_a_backend([UNCHANGED, CHANGED]);
+        let users = impact.0.entry(("/users".into(), "GET".into()));
+        users.or_default().is_added = true;
+        let responses = [("/orders", 200, 200), ("/users", status, 50)];
+        let traffic = [Traffic::of(&responses[..1]), Traffic::of(&responses)];
+        assert_eq!(outcome(impact, JudgeOptions::default(), traffic), phase);
+    }
+}
+
+#[test]
+fn a_declared_token_check_does_not_excuse_a_wrong_path_behind_it() {
+    for (status, phase) in [(404, Phase::RolledBack), (200, Phase::Complete)] {
+        let before = Traffic::of(&[("/orders", 200, 200)]);
+        let after = Traffic::of(&[("/orders", 401, 100), ("/orders", status, 100)]);
+        let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
+        let found = outcome(impact, expecting("client-errors:/orders"), [before, after]);
+        assert_eq!(found, phase);
+    }
+}
