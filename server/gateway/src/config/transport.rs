@@ -14,6 +14,8 @@ const SIDE: Side = Side {
     others: "backends",
 };
 const MAX_IDLE_PER_HOST: usize = 250;
+/// As in Go's default transport. KrakenD has none, and never closes its connections to a host that DNS has stopped naming.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
@@ -26,8 +28,8 @@ pub struct Transport {
     pub disable_compression: bool,
     pub disable_keep_alives: bool,
     pub max_idle_per_host: usize,
-    /// How long a connection may wait for its next request; `None` for ever.
-    pub idle_timeout: Option<Duration>,
+    /// How long a connection may wait for its next request.
+    pub idle_timeout: Duration,
     /// From the request's last byte to the answer's head.
     pub response_header_timeout: Option<Duration>,
     pub dialer_timeout: Option<Duration>,
@@ -59,7 +61,7 @@ impl Default for Transport {
             disable_compression: false,
             disable_keep_alives: false,
             max_idle_per_host: MAX_IDLE_PER_HOST,
-            idle_timeout: None,
+            idle_timeout: IDLE_TIMEOUT,
             response_header_timeout: None,
             dialer_timeout: None,
             dialer_fallback_delay: Some(FALLBACK_DELAY),
@@ -86,7 +88,7 @@ pub fn read(walk: &mut Walk, root: &Object<'_>) -> Transport {
         disable_compression: root.boolean("disable_compression"),
         disable_keep_alives: root.boolean("disable_keep_alives"),
         max_idle_per_host: in_all.map_or(per_host, |all| per_host.min(kept(all))),
-        idle_timeout: positive("idle_connection_timeout"),
+        idle_timeout: positive("idle_connection_timeout").unwrap_or(IDLE_TIMEOUT),
         response_header_timeout: positive("response_header_timeout"),
         dialer_timeout: positive("dialer_timeout"),
         dialer_fallback_delay: unless_off("dialer_fallback_delay", FALLBACK_DELAY),
@@ -185,7 +187,7 @@ mod tests {
         assert_eq!(set.max_idle_per_host, 10);
         assert_eq!(
             (
-                set.idle_timeout,
+                Some(set.idle_timeout),
                 set.response_header_timeout,
                 set.dialer_timeout
             ),

@@ -196,6 +196,10 @@ impl HttpClient {
         }
     }
 
+    pub fn close_idle_connections(&self) {
+        self.shared.pool.close_idle();
+    }
+
     /// Identifies the versions of the `client_tls` files that this client uses.
     pub fn tls_files(&self) -> &Stamps {
         &self.shared.files

@@ -1,6 +1,7 @@
 //! One configuration, ready to serve: what stands in front of its routes, and what the router answers by itself.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -97,6 +98,9 @@ impl Gateway {
             }
         };
         let client = HttpClient::new(&config.transport, previous.map(|it| &it.client));
+        if previous.is_some_and(|it| !hosts_of(&it.config).is_subset(&hosts_of(&config))) {
+            client.close_idle_connections();
+        }
         let is_restart = |it: &&Gateway| Arc::ptr_eq(&it.config, &config);
         let states =
             RetainedStates::after(previous.filter(|it| !is_restart(it)).map(|it| &it.states));
@@ -204,6 +208,11 @@ impl Gateway {
         body.begin_sending(&method, is_event_stream, write_timeout);
         response
     }
+}
+
+fn hosts_of(config: &ServiceConfig) -> HashSet<&String> {
+    let backends = config.endpoints.iter().flat_map(|it| &it.backends);
+    backends.flat_map(|it| &it.hosts).collect()
 }
 
 /// For a request that no endpoint has handled.

@@ -139,3 +139,22 @@ async fn breakers_backend_limits_and_caches_outlive_a_change_of_another_endpoint
         assert_eq!(backend.asked(), 2, "{options}");
     }
 }
+
+#[tokio::test]
+async fn idle_connections_to_a_host_are_closed_by_the_version_that_drops_it() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = serde_json::json!({"timeout": "1m"});
+    let gateway = Gateway::with_endpoint(listener.local_addr().unwrap(), endpoint);
+    let respond = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        crate::raw::read_head(&mut stream).await;
+        let response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
+        tokio::io::AsyncWriteExt::write_all(&mut stream, response)
+            .await
+            .unwrap();
+        stream
+    };
+    let (_, mut pooled) = tokio::join!(gateway.get("/a"), respond);
+    gateway.apply_document(r#"{"version": 3, "endpoints": []}"#);
+    assert_eq!(crate::raw::read_to_end(&mut pooled).await, "");
+}

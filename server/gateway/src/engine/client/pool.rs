@@ -78,7 +78,7 @@ pub struct Shard<B: Sent> {
     lines: Mutex<Lines<B>>,
     /// For each address.
     most: AtomicUsize,
-    longest: Option<Duration>,
+    longest: Duration,
     is_looked_after: AtomicBool,
 }
 
@@ -112,7 +112,7 @@ impl<B: Sent> Pool<B> {
     pub fn local(connect_within: Duration, idle_within: Duration) -> Self {
         let transport = Transport {
             dialer_timeout: Some(connect_within),
-            idle_timeout: Some(idle_within),
+            idle_timeout: idle_within,
             max_idle_per_host: usize::MAX,
             ..Transport::default()
         };
@@ -168,6 +168,10 @@ impl<B: Sent> Pool<B> {
         Ok(Box::new(Line::new(address, host, home, stream)))
     }
 
+    pub(super) fn close_idle(&self) {
+        self.shards.iter().for_each(|it| it.close_all());
+    }
+
     /// From now on no connection outlives its request.
     pub fn keep_none(&self) {
         for shard in &self.shards {
@@ -188,7 +192,7 @@ impl<B: Sent> Shard<B> {
     }
 
     fn is_too_old(&self, idle: Duration) -> bool {
-        self.longest.is_some_and(|longest| idle >= longest)
+        idle >= self.longest
     }
 
     /// The connection that was used last, if it is still good.
