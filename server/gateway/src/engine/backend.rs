@@ -58,7 +58,7 @@ impl Backend {
     }
 
     async fn ask(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
-        request.path = path(&self.pattern, &request)?;
+        request.path = path(&self.pattern, &request, self.is_wildcard)?;
         if self.is_wildcard {
             request.path = with_rest(&request.path, request.param(REST).unwrap_or_default());
         }
@@ -74,7 +74,7 @@ impl Backend {
         }
         let deadline = request.deadline;
         let host = self.hosts.next(deadline).await?;
-        self.attempt(&host, request, deadline).await
+        self.attempt(&host, request, deadline, None).await
     }
 
     fn url(&self, host: &Host, request: &Request) -> Result<Uri, http::uri::InvalidUri> {
@@ -102,7 +102,12 @@ impl Backend {
         loop {
             let (progress, deadline) = retries.begin_attempt(&host);
             let result = self
-                .attempt(&host, request.attempt(&progress), deadline)
+                .attempt(
+                    &host,
+                    request.attempt(&progress),
+                    deadline,
+                    Some(&mut retries),
+                )
                 .await;
             let Some(failure) = progress.failure(&result, &pool.options.failure_statuses) else {
                 retries.finish(&host);
@@ -120,17 +125,18 @@ impl Backend {
         host: &Host,
         mut request: Box<Request>,
         mut deadline: tokio::time::Instant,
+        mut retries: Option<&mut RetryState<'_>>,
     ) -> Result<Answer, CallError> {
         let recorder = CallRecorder::new(&host.series);
         request.url = Some(self.url(host, &request)?);
-        let (progress, request_deadline) = (request.progress.clone(), request.deadline);
         let mut call = self.next.call(request);
-        let is_unsafe = || progress.as_ref().is_some_and(|it| it.is_unsafe());
         let result = loop {
-            match timeout_at(deadline, &mut call).await {
-                // No other host may get this request, so `attempt_timeout` would only fail it sooner.
-                Err(_) if deadline < request_deadline && is_unsafe() => deadline = request_deadline,
-                called => break called.unwrap_or(Err(CallError::Timeout)),
+            if let Ok(result) = timeout_at(deadline, &mut call).await {
+                break result;
+            }
+            match retries.as_mut().and_then(|it| it.extend_attempt()) {
+                Some(later) => deadline = later,
+                None => break Err(CallError::Timeout),
             }
         };
         recorder.finish(&result);
@@ -145,12 +151,16 @@ impl Proxy for Backend {
 }
 
 /// The path, with the pattern's own query.
-fn path(pattern: &UrlPattern, request: &Request) -> Result<String, CallError> {
+fn path(pattern: &UrlPattern, request: &Request, is_wildcard: bool) -> Result<String, CallError> {
     let mut path = String::with_capacity(64);
     for piece in &pattern.pieces {
         match piece {
             Piece::Literal(text) => path.push_str(text),
             Piece::Path(name) | Piece::Query(name) => match request.param(name) {
+                // The rest of the client's path would move into the place of an empty claim.
+                Some("") if is_wildcard && matches!(piece, Piece::Path(_)) => {
+                    path.push_str(&placeholder(name))
+                }
                 Some(value) => push_value(&mut path, value, matches!(piece, Piece::Query(_)))?,
                 // Never a shorter path, which may stand for more.
                 None => path.push_str(&placeholder(name)),
@@ -165,6 +175,8 @@ fn path(pattern: &UrlPattern, request: &Request) -> Result<String, CallError> {
 
 /// Appends the rest of a wildcard's path, before the pattern's own query.
 fn with_rest(target: &str, rest: &str) -> String {
+    // A backend's script or rule about `/admin` must match `/%61dmin` too.
+    let rest = escape::decode_unreserved(rest);
     let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
     format!("{}/{rest}{query}", path.strip_suffix('/').unwrap_or(path))
 }

@@ -18,6 +18,24 @@ pub fn decode(path: &str) -> Option<Cow<'_, str>> {
     }
 }
 
+/// Decodes the letters, digits and `-._~` of a path, which keeps its meaning (RFC 3986, 6.2.2.2).
+pub fn decode_unreserved(path: &str) -> String {
+    let mut parts = path.split('%');
+    let mut normalized = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let digit = |at: usize| hex(*part.as_bytes().get(at)?);
+        let byte = digit(0).zip(digit(1)).map(|(high, low)| high << 4 | low);
+        let (first, rest) =
+            match byte.filter(|it| it.is_ascii_alphanumeric() || b"-._~".contains(it)) {
+                Some(byte) => (char::from(byte), &part[2..]),
+                None => ('%', part),
+            };
+        normalized.push(first);
+        normalized.push_str(rest);
+    }
+    normalized
+}
+
 /// The pairs of a query in their order. Go drops those that are encoded badly or hold a semicolon.
 pub fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     let pairs = query.split('&');

@@ -256,9 +256,19 @@ fn start_with_layer(hosts: &[SocketAddr], options: &Value, layer: Value) -> Gate
 
 #[tokio::test]
 async fn a_response_from_the_cache_speaks_neither_for_nor_against_its_host() {
-    let (failing, good) = (Backend::start().await, Backend::start().await);
+    let good = Backend::start().await;
+    let failing = raw::backend(|mut stream| async move {
+        let is_get = read_head(&mut stream).await.unwrap().starts_with("GET");
+        let status = if is_get { 200 } else { 503 };
+        let date = httpdate::fmt_http_date(std::time::SystemTime::now());
+        let response = format!(
+            "HTTP/1.1 {status} -\r\nDate: {date}\r\nCache-Control: max-age=600\r\n\r\n{{}}"
+        );
+        let _ = stream.write_all(response.as_bytes()).await;
+    });
+    let failing = failing.await;
     let mut config: Value =
-        serde_json::from_str(&document(&[failing.address, good.address], &json!({}))).unwrap();
+        serde_json::from_str(&document(&[failing, good.address], &json!({}))).unwrap();
     config["endpoints"][0]["backend"][0]["extra_config"] = json!({"qos/http-cache": {}});
     config["endpoints"][0]["input_headers"] = json!(["Cache-Control"]);
     let gateway = Gateway::unconfigured();
@@ -274,13 +284,11 @@ async fn a_response_from_the_cache_speaks_neither_for_nor_against_its_host() {
         get_from_both("only-if-cached").await;
     }
     assert!(ejected(&gateway).is_empty());
-    get_from_both("max-stale").await;
-    failing.says("/user", 503, "application/json", "{}");
     for _ in 0..6 {
-        get_from_both("max-stale").await;
-        post(&gateway, "{}").await;
+        get_from_both("max-age=600").await;
+        post(&gateway, "").await;
     }
-    assert_eq!(ejected(&gateway), [format!("http://{}", failing.address)]);
+    assert_eq!(ejected(&gateway), [format!("http://{failing}")]);
 }
 
 #[tokio::test]
@@ -334,4 +342,20 @@ async fn a_circuit_breaker_counts_only_the_failures_that_no_other_host_makes_up_
         assert_eq!(gateway.get("/a").await.status, 500);
     }
     assert_eq!(good.asked(), 4, "the breaker is open");
+}
+
+#[tokio::test]
+async fn a_slow_attempt_goes_on_when_the_budget_allows_no_retry() {
+    let mut hosts = Vec::new();
+    for _ in 0..2 {
+        let slow = raw::backend(|mut stream| async move {
+            read_head(&mut stream).await;
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n{}").await;
+        });
+        hosts.push(slow.await);
+    }
+    let gateway = start(&hosts, &json!({"attempt_timeout": "300ms"}));
+    let responses = futures::future::join_all((0..40).map(|_| gateway.get("/a"))).await;
+    assert!(responses.iter().all(|it| it.status == 200), "{responses:?}");
 }

@@ -398,3 +398,24 @@ async fn a_client_cannot_send_a_propagated_header_with_underscores() {
         ["x-user", "x_user", "x_other"].map(|it| backend.last().headers.contains_key(it));
     assert_eq!(received, [true, false, true]);
 }
+
+#[tokio::test]
+async fn the_rest_of_a_wildcard_does_not_take_the_place_of_an_empty_claim() {
+    let (backend, keys) = (Backend::start().await, key_file());
+    let validator =
+        json!({"alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true});
+    let gateway = Gateway::start(
+        &backend,
+        &endpoint("/f/*", "/tenants/{JWT.org}", &validator),
+    );
+    let mut paths = Vec::new();
+    for claims in [json!({"org": ""}), json!({})] {
+        let header = format!("Authorization: Bearer {}\r\n", token("k", &claims));
+        gateway.exchange("GET /f/acme", &header).await;
+        paths.push(backend.last().uri);
+    }
+    assert!(
+        paths[0] == paths[1] && paths[0].contains("JWT.org"),
+        "{paths:?}"
+    );
+}

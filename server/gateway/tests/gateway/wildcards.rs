@@ -27,7 +27,7 @@ async fn the_most_specific_route_wins_and_its_backend_gets_the_rest_as_it_was_en
         ("GET /v1/me", "GET /exact"),
         ("GET /v1/me/x", "GET /me/x"),
         (
-            "GET /v1/files/a%2Fb%20c%3F;v=1?a=1",
+            "GET /v1/files/%61%2Fb%20c%3F;v=1?a=1",
             "GET /storage/a%2Fb%20c%3F;v=1?key=k&a=1",
         ),
         ("GET /t/acme/a", "GET /tenants/acme/a"),

@@ -17,6 +17,8 @@ pub struct RetryState<'p> {
     /// Whether the request may be sent again after a host has received it.
     is_repeatable: bool,
     has_budget: bool,
+    /// The next retry is already taken from the budget.
+    is_retry_reserved: bool,
     attempt_began: Instant,
     /// The attempt at the last host of `tried`, until it has a result.
     in_flight: Option<AttemptProgress>,
@@ -41,6 +43,7 @@ impl<'p> RetryState<'p> {
             deadline,
             is_repeatable,
             has_budget: pool.deposit(),
+            is_retry_reserved: false,
             attempt_began: Instant::now(),
             tried: Vec::new(),
             suspects: Vec::new(),
@@ -65,11 +68,27 @@ impl<'p> RetryState<'p> {
             statuses: options.failure_statuses.clone(),
         });
         self.in_flight = Some(progress.clone());
-        let timeout = options.attempt_timeout.filter(|_| if_sent);
+        let timeout = options
+            .attempt_timeout
+            .filter(|_| if_unsent && self.is_repeatable);
         let deadline = timeout.map_or(self.deadline, |it| {
             self.deadline.min(self.attempt_began + it)
         });
         (progress, deadline)
+    }
+
+    /// Called at an attempt's deadline. Returns a later one unless another host is sure to get the request: giving up would only fail
+    /// it sooner.
+    pub fn extend_attempt(&mut self) -> Option<Instant> {
+        let (now, timeout) = (Instant::now(), self.pool.options.attempt_timeout?);
+        let (attempt, host) = (self.in_flight.as_ref()?, self.tried.last()?);
+        if now >= self.deadline {
+            return None;
+        }
+        self.is_retry_reserved = attempt.stage() != Stage::NotStarted
+            && !attempt.is_unsafe()
+            && self.pool.withdraw(host, HostFailure::Timeout);
+        (!self.is_retry_reserved).then(|| self.deadline.min(now + timeout))
     }
 
     /// Ends the request after an attempt in which the host did not fail.
@@ -102,7 +121,8 @@ impl<'p> RetryState<'p> {
             && (self.is_repeatable || is_unsent)
             && Instant::now() < self.deadline;
         let next = pool.choose(self.hosts, &self.tried, rand::random::<u32>() as usize);
-        let next = next.filter(|_| is_retryable && pool.withdraw(failed, failure));
+        let is_reserved = std::mem::take(&mut self.is_retry_reserved);
+        let next = next.filter(|_| is_retryable && (is_reserved || pool.withdraw(failed, failure)));
         // If several hosts fail one request alike, the request is the likely cause.
         if let (None, [(suspect, failure)]) = (&next, &self.suspects[..]) {
             pool.record_failure(suspect, *failure, self.hosts);
