@@ -22,6 +22,8 @@ pub const NAMESPACE: &str = "qos/http-cache";
 
 /// Of a cache without a size of its own, which KrakenD lets grow until memory ends.
 const MAX_BYTES: u64 = 256 * 1024 * 1024;
+/// These can give a backend's requests credentials of their own, so only backends with the same ones share responses.
+const MODIFIERS: [&str; 2] = ["modifier/martian", "modifier/lua-backend"];
 
 pub fn check(options: &Value, notes: &mut Notes) {
     for name in ["max_size", "max_items"] {
@@ -69,7 +71,11 @@ pub fn cache(place: &Place<'_>) -> Option<BackendCache> {
     };
     let store = store(place)?;
     let claim_headers = auth_validator::claim_headers(place.endpoint?).into();
+    let extra = &place.backend?.extra;
+    let modifiers = MODIFIERS.iter().filter_map(|it| extra.get(it));
+    let modifiers: String = modifiers.map(Value::to_string).collect();
     Some(BackendCache {
+        modifiers: modifiers.into(),
         store,
         credentials,
         claim_headers,
@@ -103,6 +109,8 @@ fn store(place: &Place<'_>) -> Option<Arc<HttpCache>> {
 pub struct BackendCache {
     pub store: Arc<HttpCache>,
     pub credentials: Credentials,
+    /// The options of its [`MODIFIERS`].
+    pub modifiers: Arc<str>,
     /// The headers into which its endpoint propagates a token's claims.
     pub claim_headers: Arc<[HeaderName]>,
 }

@@ -11,15 +11,8 @@ use crate::raw::{self, read_head};
 use crate::support::*;
 use crate::tokens;
 
-/// A gateway whose backend numbers its responses in `X-Number`, and adds the `headers` of each. A conditional request gets 304.
-async fn cached(headers: fn(usize) -> &'static str) -> Gateway {
-    cached_behind(json!({}), headers).await
-}
-
-async fn cached_behind(
-    extra_config: serde_json::Value,
-    headers: fn(usize) -> &'static str,
-) -> Gateway {
+/// Numbers its responses in `X-Number`, and adds the `headers` of each. A conditional request gets 304.
+async fn numbering_backend(headers: fn(usize) -> &'static str) -> std::net::SocketAddr {
     let responses = Arc::new(AtomicUsize::new(0));
     let serve = move |mut stream: tokio::net::TcpStream| {
         let responses = responses.clone();
@@ -41,9 +34,20 @@ async fn cached_behind(
             }
         }
     };
+    raw::backend(serve).await
+}
+
+async fn cached(headers: fn(usize) -> &'static str) -> Gateway {
+    cached_behind(json!({}), headers).await
+}
+
+async fn cached_behind(
+    extra_config: serde_json::Value,
+    headers: fn(usize) -> &'static str,
+) -> Gateway {
     let backend = json!({"url_pattern": "/", "extra_config": {"qos/http-cache": {}}});
     let endpoint = json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend], "extra_config": extra_config});
-    Gateway::with_endpoint(raw::backend(serve).await, endpoint)
+    Gateway::with_endpoint(numbering_backend(headers).await, endpoint)
 }
 
 #[tokio::test]
@@ -127,5 +131,22 @@ async fn a_decompressed_download_cannot_be_resumed_with_compressed_ranges() {
             );
             assert!(!response.contains("Accept-Ranges"), "{response}");
         }
+    }
+}
+
+#[tokio::test]
+async fn backends_share_responses_only_if_they_modify_their_requests_alike() {
+    let backend = numbering_backend(|_| "Cache-Control: max-age=600").await;
+    let endpoints = [("/a", "one"), ("/b", "one"), ("/c", "other")].map(|(path, key)| {
+        let modifier = json!({"header.Modifier": {"scope": ["request"], "name": "X-Api-Key", "value": key}});
+        let extra = json!({"qos/http-cache": {"shared": true}, "modifier/martian": modifier});
+        json!({"endpoint": path, "output_encoding": "no-op", "backend": [{"url_pattern": "/", "extra_config": extra}]})
+    });
+    let gateway = Gateway::unconfigured();
+    gateway.apply_document(
+        &json!({"version": 3, "host": [backend], "endpoints": endpoints}).to_string(),
+    );
+    for (path, number) in [("/a", "0"), ("/b", "0"), ("/c", "1")] {
+        assert_eq!(gateway.get(path).await.header("x-number"), Some(number));
     }
 }

@@ -37,6 +37,7 @@ impl HttpClient {
         };
         let now = SystemTime::now();
         let cached = cache.store.get(&key, &hop.headers);
+        let cached = cached.filter(|it| it.modifiers == cache.modifiers);
         let cached = cached.map(|it| (it.freshness(&hop.headers, now), it));
         let stale = match cached {
             Some((Freshness::Fresh, it)) => return Ok(without_validation(&it, now)),
@@ -102,6 +103,7 @@ fn store(
         return Response::from_parts(parts, body);
     }
     let mut entry = CachedResponse::new(request, parts.status, &parts.headers, cache.credentials);
+    entry.modifiers = cache.modifiers.clone();
     entry.vary_by_identity(request, &cache.claim_headers);
     if let AnswerBody::Kept(Some(validated)) = &body {
         entry.body = validated.clone();

@@ -1,5 +1,6 @@
 //! A cached response, and the rules for storing and reusing it.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -38,6 +39,8 @@ pub struct CachedResponse {
     pub status: StatusCode,
     headers: HeaderMap,
     pub body: Bytes,
+    /// Those of the backend that has stored it: see [`super::BackendCache::modifiers`].
+    pub modifiers: Arc<str>,
     /// The request's values of the headers that the response depends on.
     varied: Vec<(HeaderName, Vec<HeaderValue>)>,
     received: SystemTime,
@@ -85,6 +88,7 @@ impl CachedResponse {
                 .map(|(name, it)| (name.clone(), detached(it)))
                 .collect(),
             body: Bytes::new(),
+            modifiers: Arc::default(),
             varied: varied.collect(),
             received: SystemTime::now(),
         }
@@ -151,7 +155,7 @@ impl CachedResponse {
         let age = self.age(now);
         let is_too_old = seconds(request, "max-age").is_some_and(|it| age >= it);
         let tolerated = match directive(request, "max-stale") {
-            Some(_) if self.must_revalidate() => Duration::ZERO,
+            Some(_) if self.must_revalidate() || !self.was_ever_fresh() => Duration::ZERO,
             Some(b"") => Duration::MAX,
             argument => argument.map(parse_seconds).unwrap_or_default(),
         };
@@ -171,7 +175,8 @@ impl CachedResponse {
                 it.is_empty() || self.lifetime().saturating_add(parse_seconds(it)) > self.age(now)
             })
         };
-        !self.must_revalidate() && (tolerates(request) || tolerates(&self.headers))
+        !self.must_revalidate()
+            && ((self.was_ever_fresh() && tolerates(request)) || tolerates(&self.headers))
     }
 
     /// Makes the request conditional on a change of this response.
@@ -186,6 +191,11 @@ impl CachedResponse {
                 request.insert(condition, value.clone());
             }
         }
+    }
+
+    /// Otherwise its backend never allowed it to be shared, and no client's directive may do that.
+    fn was_ever_fresh(&self) -> bool {
+        !self.lifetime().is_zero()
     }
 
     fn must_revalidate(&self) -> bool {
@@ -297,6 +307,8 @@ mod tests {
             ("max-age=9", "max-age=90", Stale),
             ("max-age=90", "min-fresh=70", Stale),
             ("max-age=9", "max-stale", Fresh),
+            ("", "max-stale", Stale),
+            ("max-age=0", "max-stale=90", Stale),
             ("max-age=9, must-revalidate", "max-stale", Stale),
             ("max-age=90|no-cache", "", Stale),
             ("max-age=90, s-maxage=9", "", Stale),
@@ -318,6 +330,15 @@ mod tests {
         ] {
             let (cached, now) = aged(response);
             let found = cached.is_usable_on_error(&HeaderMap::new(), now);
+            assert_eq!(found, expected, "{response}");
+        }
+    }
+
+    #[test]
+    fn a_client_s_stale_if_error_gets_no_response_that_was_never_fresh() {
+        for (response, expected) in [("max-age=9", true), ("", false)] {
+            let (cached, now) = aged(response);
+            let found = cached.is_usable_on_error(&headers("stale-if-error=90"), now);
             assert_eq!(found, expected, "{response}");
         }
     }
