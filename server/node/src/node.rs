@@ -79,6 +79,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     }
     let bundles = Bundles::new(&settings, overrides);
     let runtime = start_gateway(&settings, (&store, &bundles), local_document).await?;
+    let work_dir = store.path("gateway");
     let applier = Arc::new(Applier::new(store.clone(), runtime.clone(), bundles)?);
     let totals = Arc::new(Totals::default());
     let board = Arc::new(StatusBoard::new(
@@ -212,6 +213,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     tokio::spawn(async move {
         signals.again().await;
         tracing::warn!("a second signal: stopping immediately");
+        runtime::kill_gateways(&work_dir);
         krakend_log::flush();
         std::process::exit(1);
     });

@@ -250,6 +250,7 @@ impl WorkDir {
 
 impl Drop for WorkDir {
     fn drop(&mut self) {
+        runtime::kill_gateways(&self.0);
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }

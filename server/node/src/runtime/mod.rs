@@ -22,8 +22,8 @@ mod switch;
 use std::sync::Arc;
 
 pub use contract::{Applied, ApplyError, EngineKind, Refusal, Runtime, RuntimeKind};
-pub(crate) use krakend::Binary;
 pub use krakend::Compared;
+pub(crate) use krakend::{Binary, kill_gateways};
 pub use limits::LimitSettings;
 pub use options::{Moves, RuntimeChoice, RuntimeOptions, StartError};
 pub use overrides::{OverrideError, Overrides};

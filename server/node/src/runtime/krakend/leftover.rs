@@ -56,15 +56,29 @@ pub(crate) fn clear(work_dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn kill_recorded(path: &Path) {
-    let record = fs::read(path)
-        .ok()
-        .and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
-    // A record that cannot be read is of a process that was just starting.
-    let Some(record) = record else { return };
-    if !still_runs(&record) {
-        return;
+/// Kills this node's gateways before it exits without a shutdown. They have process groups of their own, and would run on.
+pub(crate) fn kill_gateways(work_dir: &Path) {
+    let paths = fs::read_dir(work_dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.path());
+    let records = paths.filter(|path| path.extension().is_some_and(|it| it == RECORD));
+    for record in records.filter_map(|path| running_process(&path)) {
+        let _ = kill(Pid::from_raw(record.pid), Signal::SIGKILL);
     }
+}
+
+/// A record that cannot be read is of a process that was just starting.
+fn running_process(path: &Path) -> Option<Record> {
+    let record = serde_json::from_slice(&fs::read(path).ok()?).ok();
+    record.filter(still_runs)
+}
+
+fn kill_recorded(path: &Path) {
+    let Some(record) = running_process(path) else {
+        return;
+    };
     tracing::warn!(target: "gateway", pid = record.pid, "killing a gateway that an earlier run of this node left behind");
     if let Err(error) = kill(Pid::from_raw(record.pid), Signal::SIGKILL) {
         tracing::warn!(target: "gateway", pid = record.pid, %error, "cannot kill it");

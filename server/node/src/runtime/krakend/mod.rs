@@ -40,7 +40,7 @@ use compare::Comparison;
 use document::Document;
 pub(crate) use door::{DoorBody, FrontDoor};
 use launch::Launcher;
-pub(crate) use leftover::clear as clear_leftovers;
+pub(crate) use leftover::{clear as clear_leftovers, kill_gateways};
 pub(crate) use listeners::Listener;
 pub(crate) use relay::EngineRevoker;
 use supervise::Supervisor;
