@@ -130,9 +130,11 @@ pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextP
         parameters,
         in_body: OnceLock::new(),
     };
+    // A new version must not depend on the token server being up.
+    let token = (place.states).take(place.endpoint, || Renewed::<Token>::new(Duration::ZERO));
     Ok(Arc::new(Bearer {
         grant: Arc::new(grant),
-        token: Renewed::new(Duration::ZERO),
+        token: Arc::clone(&token),
         log: place.log_of("OAuth2"),
         next,
     }))

@@ -1,4 +1,4 @@
-//! The state of rate limits, circuit breakers and caches, which outlives a configuration as far as their settings stay the same.
+//! The state of rate limits, circuit breakers, caches and tokens, which outlives a configuration as far as their settings stay the same.
 //! Otherwise every publication would refill all quotas, close all breakers, and send the cached traffic to the backends.
 
 use std::any::Any;

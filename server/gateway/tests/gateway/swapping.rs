@@ -158,3 +158,24 @@ async fn idle_connections_to_a_host_are_closed_by_the_version_that_drops_it() {
     gateway.apply_document(r#"{"version": 3, "endpoints": []}"#);
     assert_eq!(crate::raw::read_to_end(&mut pooled).await, "");
 }
+
+#[tokio::test]
+async fn a_backend_s_token_outlives_a_version_while_its_server_is_down() {
+    let backend = Backend::start().await;
+    backend.says(
+        "/token",
+        200,
+        "application/json",
+        r#"{"access_token": "t", "expires_in": 3600}"#,
+    );
+    let grant = serde_json::json!({"client_id": "a", "token_url": format!("http://{}/token", backend.address)});
+    let endpoint = serde_json::json!({"endpoint": "/a", "timeout": "1m", "backend": [
+        {"url_pattern": "/user", "extra_config": {"auth/client-credentials": grant}},
+    ]});
+    let gateway = Gateway::unconfigured();
+    for _ in 0..2 {
+        gateway.apply(&backend, &endpoint.to_string());
+        assert_eq!(gateway.get("/a").await.status, 200);
+        backend.says("/token", 503, "text/plain", "");
+    }
+}
