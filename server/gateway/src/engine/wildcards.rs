@@ -15,6 +15,8 @@ use crate::config::{CATCH_ALL, METHODS};
 
 /// The parameter that holds the rest of the path, as the client encoded it.
 pub const REST: &str = "*";
+/// Stands for a segment that folds to nothing.
+const BLANK: &str = " ";
 /// More layers of percent-encoding than a chain of proxies would remove.
 const MAX_DECODINGS: usize = 4;
 
@@ -206,21 +208,38 @@ fn fold_route(route: &str) -> String {
     joined(segments)
 }
 
-/// A path as loose backends read it: with encoded slashes as separators, and as parts of their segment. Both end in a slash.
+/// A path as loose backends read it: with encoded slashes as separators, and as parts of their segment. Each ends in a slash.
 fn fold_path(path: &str) -> Result<Vec<String>, WildcardMiss> {
     let decoded = fully_decoded(path);
     let segments = || decoded.split(['/', '\\']);
     if segments().any(|it| matches!(without_parameters(it).trim(), "." | "..")) {
         return Err(WildcardMiss::DotSegment);
     }
-    let mut readings = vec![joined(segments().map(fold_segment))];
+    let mut splits = vec![segments().map(fold_marking_blank).collect::<Vec<_>>()];
     if segments().count() != path.split('/').count() {
         let whole = path
             .split('/')
-            .map(|it| fold_segment(&fully_decoded(it)).replace('/', "_"));
-        readings.push(joined(whole));
+            .map(|it| fold_marking_blank(&fully_decoded(it)).replace('/', "_"));
+        splits.push(whole.collect());
+    }
+    let mut readings = Vec::new();
+    for segments in splits {
+        if segments.iter().any(|it| it == BLANK) {
+            readings.push(joined(segments.iter().filter(|it| *it != BLANK).cloned()));
+        }
+        readings.push(joined(segments.into_iter()));
     }
     Ok(readings)
+}
+
+/// A segment of blanks or parameters alone is nothing to some backends, and a parameter's value to others.
+fn fold_marking_blank(segment: &str) -> String {
+    let folded = fold_segment(segment);
+    if folded.is_empty() && !segment.is_empty() {
+        BLANK.to_owned()
+    } else {
+        folded
+    }
 }
 
 fn joined(segments: impl Iterator<Item = String>) -> String {

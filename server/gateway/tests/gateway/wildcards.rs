@@ -105,6 +105,8 @@ async fn no_spelling_gets_around_a_token_check_or_out_of_the_prefix() {
             "users%2F7",
             "users/a%2Fb",
             "USERS/7",
+            "USERS/%20",
+            "%20/admin",
             "secret",
             "secret/a",
             "Secret/a",
