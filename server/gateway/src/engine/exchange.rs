@@ -75,7 +75,7 @@ pub struct Request {
     pub url: Option<Uri>,
     /// When nobody waits for the answer any more.
     pub deadline: Instant,
-    /// Set for an attempt of a backend with failover.
+    /// Set for an attempt of a backend with failover, and for an upload behind a circuit breaker.
     pub progress: Option<AttemptProgress>,
 }
 

@@ -43,6 +43,7 @@ pub(crate) use escape::decode;
 pub(crate) use exchange::{
     Answer, NextProxy, NextResponder, Params, Proxy, Refusal, Request, Responder, Visit,
 };
+pub(crate) use failover::AttemptProgress;
 pub use failover::EjectedHost;
 pub use headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
 pub(crate) use merge::Merged;

@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde_json::Value;
 
 use super::{Log, Notes, OptionNames, Place};
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
+use crate::engine::{Answer, AttemptProgress, CallError, NextProxy, Proxy, Refusal, Request};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -38,7 +38,7 @@ enum State {
 enum End {
     Success,
     Failure,
-    /// The client went away, the gateway's own limits rejected the request, or another host gets it: that says nothing about the backend.
+    /// The client went away or stalled, the gateway's own limits rejected the request, or another host gets it: that says nothing about the backend.
     Abandoned,
 }
 
@@ -227,19 +227,27 @@ impl Layer {
             let refusal = Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, why);
             CallError::Refused(Box::new(refusal))
         })?;
+        let request = AttemptProgress::track_upload(request);
         let mut trial = Trial {
             layer: self,
             generation,
             deadline: request.deadline,
+            progress: request.progress.clone(),
             end: None,
         };
-        let progress = request.progress.clone();
         let result = self.next.call(request).await;
         trial.end = Some(match &result {
             Ok(_) => End::Success,
             Err(error) if error.limit_status().is_some() => End::Abandoned,
             // One dead host must not open the breaker for the healthy ones.
-            Err(_) if progress.is_some_and(|it| it.will_be_retried()) => End::Abandoned,
+            Err(_)
+                if trial
+                    .progress
+                    .as_ref()
+                    .is_some_and(|it| it.will_be_retried()) =>
+            {
+                End::Abandoned
+            }
             Err(_) => End::Failure,
         });
         result
@@ -257,16 +265,22 @@ struct Trial<'l> {
     layer: &'l Layer,
     generation: u64,
     deadline: tokio::time::Instant,
+    progress: Option<AttemptProgress>,
     end: Option<End>,
 }
 
 impl Drop for Trial<'_> {
     fn drop(&mut self) {
         let is_late = tokio::time::Instant::now() >= self.deadline;
-        let end = self.end.unwrap_or(match is_late {
-            true => End::Failure,
-            false => End::Abandoned,
-        });
+        let is_uploading = self
+            .progress
+            .as_ref()
+            .is_some_and(|it| it.is_held_by_client());
+        let end = match self.end {
+            None | Some(End::Failure) if is_late && is_uploading => End::Abandoned,
+            None if is_late => End::Failure,
+            end => end.unwrap_or(End::Abandoned),
+        };
         let generation = self.generation;
         self.layer
             .ask(|breaker, options, now| breaker.end(generation, end, options, now));

@@ -147,8 +147,7 @@ pub(super) async fn serve<H: Handler>(
     let handshake = tokio::time::timeout(HANDSHAKE_WITHIN, handshake(stream, &tls.config));
     let stream = tokio::select! {
         stream = handshake => stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
-        // Also when the server is gone.
-        _ = signals.stage.wait_for(|stage| *stage == Stage::Closing) => return,
+        _ = is_over(&client, &port, &mut signals) => return,
     };
     match stream {
         Ok(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2") => {

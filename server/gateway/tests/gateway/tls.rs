@@ -269,3 +269,18 @@ async fn a_connection_outlives_a_version_with_other_keys() {
         .set_port(port(json!({"keys": keys[1], "min_version": "TLS12"})));
     assert_eq!(ask(open).await, "HTTP/1.1 200 OK");
 }
+
+#[tokio::test]
+async fn a_connection_that_never_begins_its_handshake_counts_as_idle() {
+    let dir = tempfile::tempdir().unwrap();
+    certify(dir.path(), "a.test", &authority());
+    let root = json!({"idle_timeout": "200ms", "tls": {"keys": [pair(dir.path(), "a.test")]}});
+    let gateway = Gateway::unconfigured();
+    gateway
+        .server
+        .set_port(Port::load(root.as_object().unwrap()).unwrap());
+    assert_eq!(
+        crate::raw::read_to_end(&mut gateway.write("").await).await,
+        ""
+    );
+}

@@ -181,3 +181,26 @@ async fn an_http2_upload_that_is_reset_without_an_error_does_not_arrive_as_compl
     write_frame(&mut client, RST_STREAM, 0, 1, &NO_ERROR).await;
     assert_eq!(read_to_end(&mut upstream).await, "");
 }
+
+#[tokio::test]
+async fn an_upload_that_outlasts_the_timeout_does_not_open_the_circuit_breaker() {
+    let backend = Backend::start().await;
+    let breaker = json!({"qos/circuit-breaker": {"max_errors": 0, "timeout": 3_600}});
+    let backends = json!([{"url_pattern": "/user", "extra_config": breaker}]);
+    let endpoint = json!({"method": "POST", "timeout": "3s", "backend": backends});
+    let gateway = Gateway::with_endpoint(backend.address, endpoint);
+    for (body, expected) in [("ab", 500), ("0123456789", 200)] {
+        let mut client = gateway.write(&format!("{POST}\r\n{body}")).await;
+        assert_eq!(status(&read_head(&mut client).await.unwrap()), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_script_that_reads_a_body_beyond_the_limit_leaves_the_client_its_413() {
+    let extra = json!({"proxy": {"max_payload": 1}, "modifier/lua-proxy": {"pre": "request.load():body()"}});
+    let gateway = gateway(raw::PATIENCE, extra).await;
+    let request =
+        "POST /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n";
+    let mut client = gateway.write(request).await;
+    assert_eq!(status(&read_head(&mut client).await.unwrap()), 413);
+}

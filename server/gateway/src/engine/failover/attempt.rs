@@ -57,6 +57,18 @@ impl AttemptProgress {
         })))
     }
 
+    /// Gives a request with a streamed body a progress even without failover, so that a slow upload can be told from a slow backend.
+    pub fn track_upload(request: Box<Request>) -> Box<Request> {
+        if request.progress.is_some() || !matches!(request.body, ClientBody::Stream(_)) {
+            return request;
+        }
+        RetryableRequest::new(request).attempt(&Self::new(RetryConditions::default()))
+    }
+
+    pub fn is_held_by_client(&self) -> bool {
+        lock(&self.0).is_held_by_client
+    }
+
     /// Notes the request as it goes to the host.
     pub fn begin_exchange(&self, method: &Method, body: &ClientBody) {
         let mut progress = lock(&self.0);
@@ -100,13 +112,12 @@ impl AttemptProgress {
         result: &Result<Answer, CallError>,
         failure_statuses: &[u16],
     ) -> Option<HostFailure> {
-        let is_held_by_client = lock(&self.0).is_held_by_client;
         match (self.stage(), result) {
             (Stage::Responded(status), _) if failure_statuses.contains(&status) => {
                 Some(HostFailure::Status(status))
             }
             (Stage::Unsent, _) => Some(HostFailure::Unreachable),
-            _ if is_held_by_client => None,
+            _ if self.is_held_by_client() => None,
             (Stage::Broken, _) => Some(HostFailure::Broken),
             (Stage::Waiting | Stage::Responded(_), Err(CallError::Timeout)) => {
                 Some(HostFailure::Timeout)

@@ -6,6 +6,7 @@ use mlua::{Lua, Table, UserData, UserDataMethods, Value};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::failure::SEPARATOR;
 use super::headers::{header_list, headers, is_canonical};
 use super::raise;
 use super::run::{Reply, Run};
@@ -311,5 +312,10 @@ fn client_body(
         return Ok(Value::Nil);
     }
     let read = runtime.block_on(body.read(deadline));
-    string(lua, read.map_err(|error| raise(lua, &error.to_string()))?)
+    let read = read.map_err(|error| match error.limit_status() {
+        // In the form of a `custom_error`, so that the client gets this status.
+        Some(status) => format!("{error}{SEPARATOR}{}", status.as_u16()),
+        None => error.to_string(),
+    });
+    string(lua, read.map_err(|message| raise(lua, &message))?)
 }

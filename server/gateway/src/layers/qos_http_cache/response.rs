@@ -58,6 +58,7 @@ impl CachedResponse {
         let is_forbidden = has_directive(request, "no-store")
             || has_any(&["no-store", "private"])
             || headers.contains_key(header::SET_COOKIE)
+            || header_values::is_event_stream(headers)
             || header_values::items(headers, header::VARY, b',').any(|it| it == b"*")
             || matches!(status.as_u16(), ..200 | 206 | 304 | 412);
         let is_personal = credentials == Credentials::OfClient
@@ -275,6 +276,7 @@ mod tests {
             ("", 200, "private=\"x\", city=Zürich", OfClient, false),
             ("", 200, "public|set-cookie: s=1", OfClient, false),
             ("", 200, "max-age=9|vary: a, *", OfClient, false),
+            ("", 200, "content-type: text/event-stream", OfClient, false),
             ("", 200, "no-store", OfClient, false),
             ("no-store", 200, "max-age=9", OfClient, false),
             ("", 304, "max-age=9", OfClient, false),
