@@ -256,8 +256,10 @@ fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[Strin
             plural(license.over_by, "node")
         ),
     );
+    let mut kinds = std::collections::BTreeSet::new();
     for alarm in &status.alarms {
-        add(true, format!("alarm {} (below)", alarm.kind));
+        let is_first = kinds.insert(&alarm.kind);
+        add(is_first, format!("alarm {} (below)", alarm.kind));
     }
     problems
 }
