@@ -223,13 +223,19 @@ impl Reader<'_> {
         periods.push(start_ms..until_ms);
         let clip = |it: &Range<Millis>| it.start.max(serving_since_ms)..it.end;
         let own: Vec<_> = periods.iter().map(clip).collect();
-        let is_short = |it: &Range<Millis>| it.end.saturating_sub(it.start) < MIN_OWN_PAST_MS;
         let has_old_nodes = self.rollout.batches.len() > 1;
-        let spans_versions = own.iter().all(is_short) && has_old_nodes;
+        let spans_versions = !own.iter().any(|it| self.has_samples(it)) && has_old_nodes;
         Periods {
             ranges: if spans_versions { periods } else { own },
             spans_versions,
         }
+    }
+
+    /// Whether a period holds a whole minute of the state, or whole samples that this leader has received.
+    fn has_samples(&self, period: &Range<Millis>) -> bool {
+        let live_from_ms = self.live.map_or(Millis::MAX, LiveSteps::complete_from_ms);
+        period.start.next_multiple_of(MINUTE_MS) + MINUTE_MS <= period.end
+            || period.end.saturating_sub(period.start.max(live_from_ms)) >= MIN_OWN_PAST_MS
     }
 
     /// Of one node, or of the fleet.

@@ -167,6 +167,11 @@ impl LiveSteps {
         answer(&Source::new(state, query, Some(&windows)))
     }
 
+    /// Earlier samples went to another leader, or are evicted.
+    pub(crate) fn complete_from_ms(&self) -> Millis {
+        self.complete_from_ms
+    }
+
     /// The samples of one node, or of all, that lie wholly within the period.
     pub(crate) fn within(&self, period: &Range<Millis>, node: Option<NodeId>) -> Packed {
         let mut sum = Packed::default();

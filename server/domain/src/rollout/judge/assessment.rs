@@ -212,8 +212,27 @@ impl Series {
             (minutes, recent.z_score(total - recent))
         });
         let shift = shifts.max_by(|a, b| a.1.total_cmp(&b.1));
-        let shift = shift.filter(|it| it.1 >= SHIFT_Z);
-        shift.map_or(&self.past, |(minutes, _)| &self.past[..minutes])
+        let Some((minutes, _)) = shift.filter(|it| it.1 >= SHIFT_Z) else {
+            return &self.past;
+        };
+        let (recent, earlier) = self.past.split_at(minutes);
+        if self.was_short_outage(recent.iter().copied().sum()) {
+            earlier
+        } else {
+            recent
+        }
+    }
+
+    /// Whether a gross increase just before the switch hit the old nodes too, and is over for them. Their past is one sum, which
+    /// dilutes a short outage too much for [`Series::has_past_incident`].
+    fn was_short_outage(&self, recent: Share) -> bool {
+        let (total, peers, old) = (self.past_total(), self.peers_past, self.old_total());
+        let midpoint = (total - recent).part().midpoint(total.part());
+        recent.part() >= GROSS_INCREASE
+            && 2 * recent.some > total.some
+            && peers.part() >= midpoint
+            && old.part() < midpoint
+            && recent.z_score(old) >= INCIDENT_Z
     }
 
     /// Without the intervals in which the old nodes had an incident, which would drown a smaller difference.

@@ -6,6 +6,9 @@ use super::statuses::{FAILING_SHARE, failed_alike, mostly_fails, server_errors};
 use super::target::Target;
 use crate::rollout::{FindingKind, Reason, Share};
 
+/// With this share of failures, an endpoint shows nothing about its configuration.
+const DEAD_SHARE: f64 = 0.95;
+
 /// The outage in the last intervals, if there is one.
 pub(super) fn current(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason> {
     let pooled = pooled_errors(case, targets);
@@ -15,7 +18,31 @@ pub(super) fn current(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason>
     } else {
         pooled.past_total()
     };
-    is_outage(&pooled, pooled.recent()).then_some(Reason::Backend { new, old })
+    let outage = is_outage(&pooled, pooled.recent()).then_some(Reason::Backend { new, old });
+    outage.or_else(|| targets.iter().find_map(|it| hidden_change(case, it)))
+}
+
+/// An outage that would hide a mistyped backend: the endpoint worked until recently, and the change has not served it yet.
+fn hidden_change(case: &Case<'_>, target: &Target<'_>) -> Option<Reason> {
+    let has_other_backends = target.impact.backends_changed && !target.impact.backends.is_empty();
+    if !has_other_backends || target.is_expected(case, FindingKind::Errors) {
+        return None;
+    }
+    let series = target.failures(&server_errors);
+    let (new, recent) = (series.new_total(), series.recent());
+    let is_dead = |it: Share| it.all == 0 || it.part() >= DEAD_SHARE;
+    let has_worked = series
+        .past
+        .iter()
+        .any(|it| it.all >= MIN_BASELINE && it.part() < 0.5);
+    let old = if series.old_total().all > 0 {
+        series.old_total()
+    } else {
+        series.at_switch()
+    };
+    let is_hidden =
+        has_worked && new.all >= MIN_BASELINE && is_dead(new) && is_dead(recent.old + recent.new);
+    is_hidden.then_some(Reason::Backend { new, old })
 }
 
 /// For each interval, whether the endpoints of both versions had an outage in it. An added one has no baseline that would show that.

@@ -107,3 +107,45 @@ fn a_declared_token_check_does_not_excuse_a_wrong_path_behind_it() {
         assert_eq!(found, phase);
     }
 }
+
+#[test]
+fn a_changed_backend_waits_for_the_end_of_an_outage_that_began_before_the_rollout() {
+    let traffic = |status| Traffic::of(&[("/orders", status, 20), ("/users", 200, 500)]);
+    for (status_after, phase) in [(200, Phase::Complete), (500, Phase::RolledBack)] {
+        for seconds in [20, 90] {
+            let mut world = World::new(3, Some(canary_of_one()));
+            world.impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
+            world.run(600, |_| traffic(200));
+            world.run(seconds, |_| traffic(500));
+            world.publish(2, How::default()).expect("published");
+            world.run(200, |_| traffic(500));
+            assert_eq!(world.serving(), [2, 1, 1], "{seconds} s");
+            world.run(400, |version| {
+                traffic(if version == 2 { status_after } else { 200 })
+            });
+            assert_eq!(world.rollout().phase, phase, "{seconds} s");
+        }
+    }
+}
+
+#[test]
+fn a_new_leader_knows_the_canary_s_past_although_the_last_rollout_was_in_the_same_minute() {
+    let traffic = |at, _| {
+        Traffic::of(&[
+            ("/orders", 200, 150),
+            ("/orders", if at == 0 { 401 } else { 204 }, 50),
+        ])
+    };
+    let mut world = World::new(3, Some(canary_of_one()));
+    world.run_each(180, traffic);
+    world.publish(2, How::default()).expect("published");
+    while world.rollout().is_under_way() {
+        world.run_each(10, traffic);
+    }
+    world.run_each(40, traffic);
+    world.publish(3, How::default()).expect("published");
+    world.run_each(20, traffic);
+    world.fail_over();
+    world.run_each(300, traffic);
+    assert_eq!(world.serving(), [3; 3], "{}", world.reason());
+}
