@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 
+/// For each core. Every running Lua script needs one.
+pub const MAX_BLOCKING_THREADS: usize = 2_048;
+
 struct Core {
     runtime: Handle,
     connections: AtomicUsize,
@@ -75,7 +78,10 @@ impl Drop for Place {
 
 fn start() -> io::Result<&'static Vec<Core>> {
     let cores = (0..number()).map(|core| {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let runtime = Builder::new_current_thread()
+            .max_blocking_threads(MAX_BLOCKING_THREADS)
+            .enable_all()
+            .build()?;
         let handle = runtime.handle().clone();
         std::thread::Builder::new()
             .name("gateway".into())

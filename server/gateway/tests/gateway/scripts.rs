@@ -267,3 +267,36 @@ async fn martian_changes_what_a_backend_is_asked_and_what_it_says() {
     );
     assert_eq!(answer.header("content-type"), Some("application/json"));
 }
+
+#[tokio::test]
+async fn scripts_that_wait_for_a_server_hold_up_no_other_run() {
+    let backend = Backend::start().await;
+    let script = format!("http_response.new('http://{}/held')", backend.address);
+    let endpoint = serde_json::json!({"timeout": "5m", "extra_config": {"modifier/lua-proxy": {"pre": script}}});
+    let gateway = Gateway::with_endpoint(backend.address, endpoint);
+    let mut clients = Vec::new();
+    for started in 1..=100 {
+        clients.push(gateway.write("GET /a HTTP/1.0\r\n\r\n").await);
+        eventually("the script's request", || backend.asked() == started).await;
+    }
+}
+
+#[tokio::test]
+async fn the_service_s_script_waits_for_an_upload_as_long_as_its_endpoint_would() {
+    let (backend, gateway) = (Backend::start().await, Gateway::unconfigured());
+    let script = r#""modifier/lua-endpoint": {"pre": "ctx.load():body()"}"#;
+    let endpoint = r#"{"endpoint": "/a", "method": "POST", "timeout": "1m", "backend": [{"url_pattern": "/user"}]}"#;
+    gateway.apply_service(&backend, script, endpoint);
+    let mut client = gateway
+        .write("POST /a HTTP/1.0\r\nContent-Length: 1\r\n\r\n")
+        .await;
+    // Longer than the least time that such a script gets.
+    tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+    tokio::io::AsyncWriteExt::write_all(&mut client, b"a")
+        .await
+        .unwrap();
+    assert_eq!(
+        crate::raw::status(&crate::raw::read_to_end(&mut client).await),
+        200
+    );
+}

@@ -6,6 +6,7 @@ use http::{HeaderMap, Method, Uri};
 use mlua::{Lua, Table, UserData, UserDataMethods, Value};
 use tokio::time::timeout_at;
 
+use super::concurrency::wait_for;
 use super::raise;
 use super::run::Run;
 use super::values::{Args, name, push, text, texts};
@@ -60,7 +61,7 @@ fn call(lua: &Lua, args: Args) -> mlua::Result<LuaAnswer> {
         return Err(raise(lua, "the script makes too many requests"));
     }
     let answer = exchange(&run.client, method, url, headers, body);
-    let answer = run.runtime.block_on(timeout_at(run.deadline, answer));
+    let answer = wait_for(&run.runtime, timeout_at(run.deadline, answer))?;
     let answer = answer.map_err(|_| raise(lua, "timed out"))?;
     let answer = answer.map_err(|error| raise(lua, &error.to_string()))?;
     let (parts, body) = answer.into_parts();
@@ -130,7 +131,7 @@ impl UserData for LuaAnswer {
             let (runtime, deadline) = (run.runtime.clone(), run.deadline);
             let called = called(lua, run, this.0)?;
             if let Some(body) = called.body.take() {
-                let read = runtime.block_on(timeout_at(deadline, read_body(body)));
+                let read = wait_for(&runtime, timeout_at(deadline, read_body(body)))?;
                 let read = read.map_err(|_| raise(lua, "timed out"))?;
                 let read = read.map_err(|error| raise(lua, &error.to_string()))?;
                 called.read = read;

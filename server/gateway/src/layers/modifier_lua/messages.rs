@@ -6,6 +6,7 @@ use mlua::{Lua, Table, UserData, UserDataMethods, Value};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::concurrency::wait_for;
 use super::failure::SEPARATOR;
 use super::headers::{header_list, headers, is_canonical};
 use super::raise;
@@ -251,7 +252,7 @@ impl UserData for LuaResponse {
             let Some(body) = reply.body.take() else {
                 return string(lua, "");
             };
-            let read = runtime.block_on(read_body(body));
+            let read = wait_for(&runtime, read_body(body))?;
             let bytes = read.map_err(|error| raise(lua, &error.to_string()))?;
             reply.body = Some(Body::full(bytes.clone()));
             string(lua, bytes)
@@ -311,7 +312,7 @@ fn client_body(
         *body = ClientBody::full(text(lua, args, 0)?.into());
         return Ok(Value::Nil);
     }
-    let read = runtime.block_on(body.read(deadline));
+    let read = wait_for(runtime, body.read(deadline))?;
     let read = read.map_err(|error| match error.limit_status() {
         // In the form of a `custom_error`, so that the client gets this status.
         Some(status) => format!("{error}{SEPARATOR}{}", status.as_u16()),

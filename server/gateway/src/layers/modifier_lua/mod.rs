@@ -4,6 +4,7 @@
 //! served; a script runs on a thread that may be blocked, and ends with its endpoint's time.
 
 mod calls;
+mod concurrency;
 mod failure;
 mod headers;
 mod messages;
@@ -36,8 +37,8 @@ use crate::engine::{
     Answer, Body, CallError, HttpClient, NextProxy, NextResponder, Proxy, Request, Responder, Visit,
 };
 
-/// A service's scripts belong to no endpoint, whose time would be theirs.
-const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The service's script gets the longest timeout of any endpoint, because it may read that endpoint's uploads, and at least this.
+const MIN_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error that a script can catch, as KrakenD words it.
 fn raise(lua: &mlua::Lua, message: &str) -> mlua::Error {
@@ -123,8 +124,8 @@ impl Proxy for AroundBackends {
 struct BeforeEndpoint {
     script: Arc<Script>,
     client: HttpClient,
-    /// `None` at the service.
-    timeout: Option<Duration>,
+    timeout: Duration,
+    is_of_endpoint: bool,
     log: NamedLog,
     next: NextResponder,
 }
@@ -135,10 +136,13 @@ pub fn wrap_responder(
     next: NextResponder,
     place: &Place<'_>,
 ) -> Result<NextResponder, String> {
+    let timeouts = place.service.endpoints.iter().map(|it| it.timeout);
+    let longest = || timeouts.fold(MIN_SERVICE_TIMEOUT, Duration::max);
     Ok(Arc::new(BeforeEndpoint {
         script: Script::read(options, Side::Client)?,
         client: place.client.clone(),
-        timeout: place.endpoint.map(|endpoint| endpoint.timeout),
+        timeout: place.endpoint.map_or_else(longest, |it| it.timeout),
+        is_of_endpoint: place.endpoint.is_some(),
         log: place.log_of("Lua"),
         next,
     }))
@@ -146,8 +150,7 @@ pub fn wrap_responder(
 
 impl BeforeEndpoint {
     async fn answer(&self, visit: Box<Visit>) -> Response<Body> {
-        let timeout = self.timeout.unwrap_or(SERVICE_TIMEOUT);
-        let mut run = Run::new(&self.client, Instant::now() + timeout);
+        let mut run = Run::new(&self.client, Instant::now() + self.timeout);
         run.visit = Some(visit);
         let visit = match self.script.run(None, run, Moment::Before).await {
             Ok((_, mut run)) => run.visit.take(),
@@ -165,7 +168,7 @@ impl BeforeEndpoint {
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
         // The service's scripts have no status of their own.
         if let CallError::Refused(refusal) = error
-            && self.timeout.is_some()
+            && self.is_of_endpoint
         {
             *response.status_mut() = refusal.status;
             if let Some(value) = &refusal.content_type {

@@ -5,14 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
+use super::concurrency::{MAX_RUNNING, SlotGuard};
 use super::failure::refusal;
 use super::options::Options;
 use super::run::Run;
 use super::state::{Side, State};
 use crate::engine::{CallError, Refusal};
 
-/// Runs of one script at a time, so that one that never ends leaves threads to all others.
-const MAX_RUNNING: usize = 64;
 /// States that wait for a request.
 const MAX_IDLE: usize = 64;
 
@@ -61,7 +60,7 @@ impl Script {
         let turn = turn.await.map_err(|_| CallError::Timeout)?;
         let script = self.clone();
         let work = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _slot = turn.map(SlotGuard::new);
             let mut held = match held {
                 Some(held) => held,
                 None => script.hold()?,
