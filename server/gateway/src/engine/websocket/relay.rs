@@ -256,6 +256,8 @@ impl Pump<'_> {
             if self.buffer.is_empty() {
                 self.read(wanted.clamp(http1::HEAD_ROOM, MAX_READ_BYTES))
                     .await?;
+                // No ping fits into a frame, so the receiver has nothing to respond to.
+                self.receiver_activity.touch();
             }
             let piece = self.buffer.split_to(wanted.min(self.buffer.len()));
             self.write(&piece).await?;
