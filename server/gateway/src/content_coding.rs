@@ -17,7 +17,7 @@ pub fn mark_compressed(headers: &mut HeaderMap) {
 
 /// The `ETag` of a response that offers no ranges stays strong, as in KrakenD, because `If-Match` needs that.
 pub fn mark_decompressed(headers: &mut HeaderMap) {
-    if has_token(headers, header::ACCEPT_RANGES, "bytes") {
+    if offers_ranges(headers) {
         weaken_etag(headers);
     }
     remove_byte_references(headers);
@@ -31,6 +31,10 @@ pub fn remove_byte_references(headers: &mut HeaderMap) {
     for name in DIGESTS {
         headers.remove(name);
     }
+}
+
+pub fn offers_ranges(headers: &HeaderMap) -> bool {
+    has_token(headers, header::ACCEPT_RANGES, "bytes")
 }
 
 pub fn is_weak(etag: &HeaderValue) -> bool {

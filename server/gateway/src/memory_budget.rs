@@ -3,6 +3,7 @@
 //! A request that does not fit is rejected at once. Waiting for memory would let slow clients block all others.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
@@ -134,6 +135,14 @@ impl Reservation {
         Ok(())
     }
 
+    /// As [`Reservation::attach`], for data that several responses send.
+    pub fn attach_shared(self: Arc<Self>, data: Bytes) -> Bytes {
+        Bytes::from_owner(CountedBytes {
+            data,
+            _reservation: self,
+        })
+    }
+
     /// Keeps the reservation until the last slice of `data` is dropped.
     pub fn attach(self, data: Bytes) -> Bytes {
         if self.bytes == 0 {
@@ -175,12 +184,12 @@ fn within(bytes: usize, setting: &'static str, limit: &AtomicUsize) -> Result<us
     }))
 }
 
-struct CountedBytes {
+struct CountedBytes<R> {
     data: Bytes,
-    _reservation: Reservation,
+    _reservation: R,
 }
 
-impl AsRef<[u8]> for CountedBytes {
+impl<R> AsRef<[u8]> for CountedBytes<R> {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }

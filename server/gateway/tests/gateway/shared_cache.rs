@@ -115,16 +115,17 @@ async fn a_decompressed_download_cannot_be_resumed_with_compressed_ranges() {
         let _ = stream.write_all(&encoder.finish().unwrap()).await;
     });
     let address = backend.await;
-    for (extra_config, accepted) in [
-        (json!({}), ""),
-        (json!({"qos/http-cache": {}}), "Accept-Encoding: gzip\r\n"),
-    ] {
+    for extra_config in [json!({}), json!({"qos/http-cache": {}})] {
         let backend = json!({"url_pattern": "/", "extra_config": extra_config});
         let endpoint =
             json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend]});
         let gateway = Gateway::with_endpoint(address, endpoint);
+        let response = gateway
+            .exchange("GET /a", "Accept-Encoding: gzip\r\n")
+            .await;
+        assert!(response.contains("Content-Encoding: gzip"), "{response}");
         for _ in 0..2 {
-            let response = gateway.exchange("GET /a", accepted).await;
+            let response = gateway.exchange("GET /a", "").await;
             assert!(
                 response.contains("plain") && response.contains("W/\"1\""),
                 "{response}"
@@ -149,4 +150,26 @@ async fn backends_share_responses_only_if_they_modify_their_requests_alike() {
     for (path, number) in [("/a", "0"), ("/b", "0"), ("/c", "1")] {
         assert_eq!(gateway.get(path).await.header("x-number"), Some(number));
     }
+}
+
+#[tokio::test]
+async fn a_hit_counts_against_the_buffer_budget_while_a_slow_client_has_it() {
+    const BODY_BYTES: usize = 20 << 20;
+    let backend = raw::backend(|mut stream| async move {
+        read_head(&mut stream).await;
+        let (date, body) = (
+            httpdate::fmt_http_date(SystemTime::now()),
+            "a".repeat(BODY_BYTES),
+        );
+        let response =
+            format!("HTTP/1.1 200 OK\r\nDate: {date}\r\nCache-Control: max-age=600\r\n\r\n{body}");
+        let _ = stream.write_all(response.as_bytes()).await;
+    });
+    let backends = json!([{"url_pattern": "/", "extra_config": {"qos/http-cache": {}}}]);
+    let endpoint = json!({"output_encoding": "no-op", "timeout": "1m", "backend": backends});
+    let gateway = Gateway::with_endpoint(backend.await, endpoint);
+    gateway.get("/a").await;
+    let mut slow = gateway.write("GET /a HTTP/1.0\r\n\r\n").await;
+    assert!(read_head(&mut slow).await.unwrap().contains("Age: "));
+    assert!(krakend_gateway::buffered_bytes() >= BODY_BYTES);
 }

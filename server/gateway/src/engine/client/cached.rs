@@ -35,9 +35,27 @@ impl HttpClient {
             }
             return Ok(response);
         };
-        let now = SystemTime::now();
         let cached = cache.store.get(&key, &hop.headers);
         let cached = cached.filter(|it| it.modifiers == cache.modifiers);
+        let (memory, cached) = cached.and_then(|it| Some((it.reserve_body()?, it))).unzip();
+        let response = self.reuse_or_send(cache, key, cached, hop, body).await?;
+        Ok(response.map(|body| match (body, memory) {
+            (AnswerBody::Kept(Some(data)), Some(memory)) => {
+                AnswerBody::Kept(Some(memory.attach_shared(data)))
+            }
+            (body, _) => body,
+        }))
+    }
+
+    async fn reuse_or_send(
+        &self,
+        cache: &BackendCache,
+        key: String,
+        cached: Option<Arc<CachedResponse>>,
+        hop: &mut Hop,
+        body: ClientBody,
+    ) -> Result<Response<AnswerBody>, CallError> {
+        let now = SystemTime::now();
         let cached = cached.map(|it| (it.freshness(&hop.headers, now), it));
         let stale = match cached {
             Some((Freshness::Fresh, it)) => return Ok(without_validation(&it, now)),
@@ -93,6 +111,11 @@ fn store(
     response: Response<AnswerBody>,
 ) -> Response<AnswerBody> {
     let (mut parts, mut body) = response.into_parts();
+    // Ranges bypass the cache and come compressed, and many clients resume without comparing validators.
+    if is_packed(&parts.headers) && content_coding::offers_ranges(&parts.headers) {
+        cache.store.remove(&key);
+        return Response::from_parts(parts, body);
+    }
     // It is stored decompressed, so that every client can get it.
     if is_packed(&parts.headers) {
         content_coding::mark_decompressed(&mut parts.headers);

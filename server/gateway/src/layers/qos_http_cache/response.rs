@@ -1,6 +1,6 @@
 //! A cached response, and the rules for storing and reusing it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use super::cache_control::{directive, has_directive, parse_seconds, seconds};
 use crate::content_coding;
 use crate::header_values::{self, detached};
+use crate::memory_budget::{Reservation, UNCOUNTED_BYTES};
 
 /// Estimates of the memory beside the texts, for an entry and for each of its headers.
 const ENTRY_OVERHEAD_BYTES: usize = 300;
@@ -44,6 +45,8 @@ pub struct CachedResponse {
     /// The request's values of the headers that the response depends on.
     varied: Vec<(HeaderName, Vec<HeaderValue>)>,
     received: SystemTime,
+    /// Shared by the responses that are sending the body.
+    in_use: Mutex<Weak<Reservation>>,
 }
 
 impl CachedResponse {
@@ -92,6 +95,7 @@ impl CachedResponse {
             modifiers: Arc::default(),
             varied: varied.collect(),
             received: SystemTime::now(),
+            in_use: Mutex::default(),
         }
     }
 
@@ -107,6 +111,21 @@ impl CachedResponse {
                 .chain([header::HOST])
                 .map(|it| with_values(it, request)),
         );
+    }
+
+    /// Counts the body against the buffer budget, once for all its clients: they keep it in memory even if the cache evicts it.
+    /// `None` if there is no memory to spare.
+    pub fn reserve_body(&self) -> Option<Arc<Reservation>> {
+        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        in_use.upgrade().or_else(|| {
+            let bytes = self.body.len();
+            if bytes > UNCOUNTED_BYTES && !Reservation::default().has_spare_room(bytes) {
+                return None;
+            }
+            let reservation = Arc::new(Reservation::of(bytes).ok()?);
+            *in_use = Arc::downgrade(&reservation);
+            Some(reservation)
+        })
     }
 
     /// Its headers, updated by those of a 304.
