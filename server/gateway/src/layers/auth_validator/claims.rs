@@ -212,6 +212,7 @@ pub fn value(claims: &Claims, path: &ClaimPath) -> Option<String> {
 fn one(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
+        Value::Number(number) if !number.is_f64() => number.to_string(),
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
             match (number - number.round()).abs() <= 1e-6 {

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-/// The members of an object. Numbers are Go's, a float64 each.
+/// The members of an object. Integers of up to 64 bits stay exact: Go's float64 would make one user's id of another's.
 pub fn object(text: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
     match serde_json::from_slice(text)? {
         Once(Value::Object(members)) => Ok(members),
@@ -39,11 +39,11 @@ impl<'de> Visitor<'de> for OnceVisitor {
     }
 
     fn visit_i64<E: Error>(self, value: i64) -> Result<Once, E> {
-        self.visit_f64(value as f64)
+        Ok(Once(value.into()))
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<Once, E> {
-        self.visit_f64(value as f64)
+        Ok(Once(value.into()))
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Once, E> {

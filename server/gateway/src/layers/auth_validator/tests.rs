@@ -140,6 +140,7 @@ fn claims_are_written_as_go_writes_them() {
     );
     for (name, text) in [
         ("i", "12345678"),
+        ("big", "18446744073709551615"),
         ("f", "1.500000"),
         ("l", "a,1,1e+06,1e-05,true,<nil>,map[a:[] b:1]"),
         ("o", r#"{"a":"\u003c","b":1}"#),
