@@ -23,7 +23,13 @@ pub const NAMESPACE: &str = "qos/http-cache";
 /// Of a cache without a size of its own, which KrakenD lets grow until memory ends.
 const MAX_BYTES: u64 = 256 * 1024 * 1024;
 /// These can give a backend's requests credentials of their own, so only backends with the same ones share responses.
-const MODIFIERS: [&str; 2] = ["modifier/martian", "modifier/lua-backend"];
+const MODIFIERS: [&str; 3] = [
+    "modifier/martian",
+    "modifier/lua-backend",
+    "auth/client-credentials",
+];
+/// Clients identify themselves with these on any endpoint.
+const CREDENTIAL_HEADERS: [&str; 3] = ["authorization", "cookie", "x-api-key"];
 
 pub fn check(options: &Value, notes: &mut Notes) {
     for name in ["max_size", "max_items"] {
@@ -70,15 +76,17 @@ pub fn cache(place: &Place<'_>) -> Option<BackendCache> {
         None => Credentials::OfClient,
     };
     let store = store(place)?;
-    let claim_headers = auth_validator::claim_headers(place.endpoint?).into();
+    let mut identity_headers = auth_validator::token_headers(place.endpoint?);
+    identity_headers.extend(CREDENTIAL_HEADERS.map(HeaderName::from_static));
+    identity_headers.sort_by(|a, b| a.as_str().cmp(b.as_str()));
+    identity_headers.dedup();
     let extra = &place.backend?.extra;
-    let modifiers = MODIFIERS.iter().filter_map(|it| extra.get(it));
-    let modifiers: String = modifiers.map(Value::to_string).collect();
+    let modifiers = MODIFIERS.map(|it| extra.get(it));
     Some(BackendCache {
-        modifiers: modifiers.into(),
         store,
         credentials,
-        claim_headers,
+        scope: format!("{modifiers:?}{identity_headers:?}").into(),
+        identity_headers: identity_headers.into(),
     })
 }
 
@@ -109,10 +117,10 @@ fn store(place: &Place<'_>) -> Option<Arc<HttpCache>> {
 pub struct BackendCache {
     pub store: Arc<HttpCache>,
     pub credentials: Credentials,
-    /// The options of its [`MODIFIERS`].
-    pub modifiers: Arc<str>,
-    /// The headers into which its endpoint propagates a token's claims.
-    pub claim_headers: Arc<[HeaderName]>,
+    /// Describes its [`MODIFIERS`] and `identity_headers`. A backend gets only the responses of its own scope.
+    pub scope: Arc<str>,
+    /// The request headers that can tell its backend who the client is.
+    pub identity_headers: Arc<[HeaderName]>,
 }
 
 /// Responses by method and URL.

@@ -173,3 +173,53 @@ async fn a_hit_counts_against_the_buffer_budget_while_a_slow_client_has_it() {
     assert!(read_head(&mut slow).await.unwrap().contains("Age: "));
     assert!(krakend_gateway::buffered_bytes() >= BODY_BYTES);
 }
+
+#[tokio::test]
+async fn a_response_for_one_client_or_for_none_reaches_no_other_client() {
+    let (backend, keys) = (
+        numbering_backend(|_| "Cache-Control: max-age=600").await,
+        tokens::key_file(),
+    );
+    let validator = json!({"auth/validator": {
+        "alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true,
+        "auth_header_name": "X-Token", "propagate_claims": [["sub", "x-user"]],
+    }});
+    let endpoints = [
+        ("/open", "*", json!({})),
+        ("/token", "X-Token", validator.clone()),
+        ("/claim", "X-User", validator),
+    ];
+    let endpoints = endpoints.map(|(path, header, extra)| {
+        let backend = json!({"url_pattern": "/", "extra_config": {"qos/http-cache": {"shared": true}}});
+        json!({"endpoint": path, "output_encoding": "no-op", "input_headers": [header], "extra_config": extra, "backend": [backend]})
+    });
+    let gateway = Gateway::unconfigured();
+    gateway.apply_document(
+        &json!({"version": 3, "host": [backend], "endpoints": endpoints}).to_string(),
+    );
+    let [ada, bob] = ["ada", "bob"].map(|it| {
+        format!(
+            "X-Token: Bearer {}",
+            tokens::token("k", &json!({"sub": it}))
+        )
+    });
+    let requests = [
+        ("/open", "Cookie: s=ada"),
+        ("/open", "Cookie: s=bob"),
+        ("/open", "X-Api-Key: ada"),
+        ("/open", "X-Anonymous: 1"),
+        ("/claim", &ada),
+        ("/claim", &bob),
+        ("/token", &ada),
+        ("/token", &bob),
+    ];
+    for (number, (path, header)) in requests.into_iter().enumerate() {
+        let response = gateway
+            .exchange(&format!("GET {path}"), &format!("{header}\r\n"))
+            .await;
+        assert!(
+            response.contains(&format!("X-Number: {number}")),
+            "{header}: {response}"
+        );
+    }
+}

@@ -36,7 +36,7 @@ impl HttpClient {
             return Ok(response);
         };
         let cached = cache.store.get(&key, &hop.headers);
-        let cached = cached.filter(|it| it.modifiers == cache.modifiers);
+        let cached = cached.filter(|it| it.scope == cache.scope);
         let (memory, cached) = cached.and_then(|it| Some((it.reserve_body()?, it))).unzip();
         let response = self.reuse_or_send(cache, key, cached, hop, body).await?;
         Ok(response.map(|body| match (body, memory) {
@@ -126,8 +126,8 @@ fn store(
         return Response::from_parts(parts, body);
     }
     let mut entry = CachedResponse::new(request, parts.status, &parts.headers, cache.credentials);
-    entry.modifiers = cache.modifiers.clone();
-    entry.vary_by_identity(request, &cache.claim_headers);
+    entry.scope = cache.scope.clone();
+    entry.vary_by_identity(request, &cache.identity_headers);
     if let AnswerBody::Kept(Some(validated)) = &body {
         entry.body = validated.clone();
     }

@@ -97,12 +97,14 @@ pub fn wrap_service(
     Ok(next)
 }
 
-/// The headers of an endpoint's `propagate_claims`.
-pub fn claim_headers(endpoint: &Endpoint) -> Vec<HeaderName> {
+/// The headers in which an endpoint's token, or its claims, can reach a backend.
+pub fn token_headers(endpoint: &Endpoint) -> Vec<HeaderName> {
     let options = endpoint.extra.get("auth/validator");
-    let settings = options.and_then(|it| Settings::read(it, &mut Notes::default()));
-    let propagated = settings.into_iter().flat_map(|it| it.to_headers);
-    propagated.map(|(_, header)| header).collect()
+    let Some(settings) = options.and_then(|it| Settings::read(it, &mut Notes::default())) else {
+        return Vec::new();
+    };
+    let propagated = settings.to_headers.into_iter().map(|(_, header)| header);
+    propagated.chain([settings.header]).collect()
 }
 
 /// CGI, PHP and WSGI backends read `X_Role` as `X-Role`.

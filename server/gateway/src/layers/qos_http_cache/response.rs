@@ -40,8 +40,8 @@ pub struct CachedResponse {
     pub status: StatusCode,
     headers: HeaderMap,
     pub body: Bytes,
-    /// Those of the backend that has stored it: see [`super::BackendCache::modifiers`].
-    pub modifiers: Arc<str>,
+    /// That of the backend that has stored it: see [`super::BackendCache::scope`].
+    pub scope: Arc<str>,
     /// The request's values of the headers that the response depends on.
     varied: Vec<(HeaderName, Vec<HeaderValue>)>,
     received: SystemTime,
@@ -92,22 +92,22 @@ impl CachedResponse {
                 .map(|(name, it)| (name.clone(), detached(it)))
                 .collect(),
             body: Bytes::new(),
-            modifiers: Arc::default(),
+            scope: Arc::default(),
             varied: varied.collect(),
             received: SystemTime::now(),
             in_use: Mutex::default(),
         }
     }
 
-    /// Limits it to requests with the same `Host`, which a modifier can set, and with the same propagated claims unless it is
-    /// marked for sharing. Claims stand in for the `Authorization` that the backend does not get.
-    pub fn vary_by_identity(&mut self, request: &HeaderMap, claim_headers: &[HeaderName]) {
+    /// Limits it to requests with the same `Host`, which a modifier can set, and from the same client unless it is marked for sharing.
+    /// RFC 9111 asks that only for `Authorization`, but backends seldom know that a shared cache is in front of them.
+    pub fn vary_by_identity(&mut self, request: &HeaderMap, identity_headers: &[HeaderName]) {
         let is_shared = ["public", "s-maxage"]
             .iter()
             .any(|it| has_directive(&self.headers, it));
-        let claims = claim_headers.iter().filter(|_| !is_shared).cloned();
+        let identity = identity_headers.iter().filter(|_| !is_shared).cloned();
         self.varied.extend(
-            claims
+            identity
                 .chain([header::HOST])
                 .map(|it| with_values(it, request)),
         );
