@@ -8,7 +8,7 @@ use krakend_domain::{
 use krakend_proto::node::{self as wire, question::Question};
 use krakend_redact::without_secrets;
 
-use super::{NodePort, ask::ask_here, session::MAX_TEXT};
+use super::{NodePort, ask::ask_here, session::MAX_TEXT, sessions::SessionInfo};
 
 const TOO_OLD: &str = "its version of krakend-node cannot do this: upgrade it";
 
@@ -47,7 +47,11 @@ impl Standing {
 
     /// The refusal that stands in for a node which cannot serve the version. That node is not given the order: it could serve a
     /// bundle without its files, or hand long namespace names to a KrakenD that ignores them.
-    pub async fn beyond(&self, port: &NodePort, node_id: NodeId) -> Option<wire::Acknowledgement> {
+    pub async fn beyond(
+        &self,
+        port: &NodePort,
+        session: &SessionInfo,
+    ) -> Option<wire::Acknowledgement> {
         let source = self.source.as_ref()?;
         Some(wire::Acknowledgement {
             epoch: self.epoch,
@@ -55,17 +59,16 @@ impl Standing {
             number: self.order.version,
             digest: source.digest.0.to_vec().into(),
             rendered_digest: Default::default(),
-            refusal: self.lack(port, node_id).await?,
+            refusal: self.lack(port, session).await?,
         })
     }
 
     /// Why the node's program cannot serve the version, if it cannot.
-    async fn lack(&self, port: &NodePort, node_id: NodeId) -> Option<String> {
-        let session = port.sessions.info(node_id);
-        if self.is_bundle && !session.is_some_and(|it| it.prepares) {
+    async fn lack(&self, port: &NodePort, session: &SessionInfo) -> Option<String> {
+        if self.is_bundle && !session.prepares {
             return Some(format!("the version is a bundle, and {TOO_OLD}"));
         }
-        let announced = session?.capabilities;
+        let announced = session.capabilities;
         if announced.iter().all(Option::is_some) {
             return None;
         }
@@ -131,7 +134,7 @@ pub async fn prepare(
         ..NodeOrder::default()
     };
     let standing = (port.group).look(|state| Standing::new(state, &rollout.fleet, order));
-    if let Some(lack) = standing.lack(port, node_id).await {
+    if let Some(lack) = standing.lack(port, &session).await {
         return Ok(Some(lack));
     }
     let order = Some(standing.on_the_wire(port).await?);

@@ -252,7 +252,7 @@ async fn talk(
         let order = port.group.look(|state| Standing::of(state, node_id));
         if let Some(order) = order.filter(|order| sent != Some(order.key())) {
             sent = Some(order.key());
-            if let Some(refusal) = order.beyond(port, node_id).await {
+            if let Some(refusal) = order.beyond(port, &guard.announced).await {
                 acknowledge(port, node_id, refusal).await?;
                 continue;
             }

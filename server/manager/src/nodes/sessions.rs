@@ -157,6 +157,8 @@ pub struct SessionInfo {
 
 /// Ends its session's entry when dropped, unless a newer session has taken its place.
 pub struct SessionGuard<'a> {
+    /// As in the node's hello. [`Sessions::info`] has nothing while the node is silent.
+    pub announced: SessionInfo,
     sessions: &'a Sessions,
     node_id: NodeId,
     number: u64,
@@ -246,6 +248,7 @@ impl Sessions {
         };
         live.insert(node_id, entry);
         let guard = SessionGuard {
+            announced: info,
             sessions: self,
             node_id,
             number,
