@@ -45,6 +45,8 @@ pub struct History {
     pub(super) is_borrowed: bool,
     /// Whether it includes earlier versions, and so can only show how the switched nodes differ from the others.
     pub(super) spans_versions: bool,
+    /// Whether one of the nodes took part in an attempt that failed since the last complete rollout. Going back restores no secret.
+    pub(super) follows_failed_attempt: bool,
     pub(super) nodes: BTreeMap<NodeId, NodeHistory>,
     /// The whole fleet before the latest batch, and the part of all switched nodes in it. The difference is the old nodes.
     pub(super) fleet: Packed,
@@ -119,6 +121,7 @@ impl History {
         let earlier = earlier.map(|id| merge_all(&reader.windows(&minutes, Some(*id))));
         self.switched = merge_all(&earlier.collect::<Vec<_>>());
         let is_complete = self.nodes.len() <= MAX_REREAD_NODES;
+        let attempted = reader.nodes_of_failed_attempts();
         for (id, ordered_ms) in added {
             let windows = reader.windows(&minutes, Some(id));
             let totals = NodeHistory {
@@ -126,6 +129,7 @@ impl History {
                 ..NodeHistory::of(&windows)
             };
             self.nodes.insert(id, totals);
+            self.follows_failed_attempt |= attempted.contains(&id);
             if totals.requests > 0 {
                 merge_each(&mut own, &windows);
             } else if let Some(windows) = reader.stand_in(&borrowed_minutes, id) {
@@ -168,6 +172,19 @@ impl NodeHistory {
 }
 
 impl Reader<'_> {
+    fn nodes_of_failed_attempts(&self) -> BTreeSet<NodeId> {
+        let earlier = self
+            .state
+            .rollouts(&self.rollout.fleet)
+            .filter(|it| it.id < self.rollout.id);
+        let failed = earlier.take_while(|it| it.phase != Phase::Complete);
+        let members = failed.flat_map(|it| &it.batches).flat_map(|it| &it.members);
+        members
+            .filter(|it| it.ordered.is_some())
+            .map(|it| it.id)
+            .collect()
+    }
+
     fn was_idle(&self, id: NodeId, at_ms: Millis) -> bool {
         let samples = self.state.recent(id).into_iter().flatten();
         let last = samples.rev().find(|it| it.end_ms <= at_ms);

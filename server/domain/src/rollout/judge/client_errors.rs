@@ -61,10 +61,10 @@ fn judge_endpoint(
     findings: &mut Findings,
 ) -> Option<Series> {
     let impact = &target.impact;
-    // Requests that fail outright before a fix may well get 4xx after it.
+    // Requests that fail outright before a fix may well get 4xx after it. Unrouted ones fail only while a node starts.
     let errors = target.statistics.series(&server_errors);
     let fixed_share = baseline(&errors).part() - errors.new_total().part();
-    let is_fix = fixed_share >= FAILING_SHARE;
+    let is_fix = fixed_share >= FAILING_SHARE && !target.is_unrouted();
     if is_fix {
         threshold.margin += fixed_share;
     }
@@ -90,7 +90,8 @@ fn judge_endpoint(
     let passed_on = of_admitted(|it| it / 100 == 4);
     let floor = cold_floor(target, &passed_on);
     let found = [
-        (target.statistics.series(&among(is_rejection))).assess(threshold, findings.context),
+        (target.statistics.failure_series(&among(is_rejection)))
+            .assess(threshold, findings.context),
         (target.failures(&passed_on)).assess(Threshold { floor, ..threshold }, findings.context),
     ];
     let is_expected = target.is_expected(case, FindingKind::ClientErrors);

@@ -9,6 +9,8 @@ use crate::series::{Cells, Kind, Merged, Packed};
 
 /// In a cache that is of any use, the request at this quantile is a hit.
 const HIT_QUANTILE: f64 = 0.25;
+/// A node that failed this share of an endpoint's requests was broken, and not just unlucky with its clients.
+const BROKEN_SHARE: f64 = 0.9;
 
 /// The two sides of an interval. A backend has a series for each of its hosts.
 #[derive(Clone, Default)]
@@ -27,6 +29,7 @@ pub(super) struct Statistics<'a> {
     switched_past: Vec<Cells<'a>>,
     day: Vec<Cells<'a>>,
     spans_versions: bool,
+    follows_failed_attempt: bool,
 }
 
 /// Reads one share from a series.
@@ -53,6 +56,7 @@ impl<'a> Statistics<'a> {
             warm: vec![Sides::default(); case.intervals.len()],
             past: vec![Vec::new(); case.history.minutes.len()],
             spans_versions: case.history.spans_versions,
+            follows_failed_attempt: case.history.follows_failed_attempt,
             ..Self::default()
         };
         let aliases = case.impact.aliases();
@@ -127,6 +131,17 @@ impl<'a> Statistics<'a> {
 
     pub fn series(&self, metric: Metric<'_>) -> Series {
         self.series_of(&self.all, metric)
+    }
+
+    /// For a share of failures. The damage that a failed attempt has left on the switched nodes must not excuse the next one.
+    pub fn failure_series(&self, metric: Metric<'_>) -> Series {
+        let mut series = self.series(metric);
+        let last = series.past.iter().find(|it| it.all > 0);
+        let was_broken = last.is_some_and(|it| it.part() >= BROKEN_SHARE);
+        if self.follows_failed_attempt && was_broken && series.was_above_peers() {
+            (series.past, series.latest_past) = Default::default();
+        }
+        series
     }
 
     /// Without the warm-up.

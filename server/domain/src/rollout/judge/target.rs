@@ -156,7 +156,7 @@ impl<'a> Target<'a> {
     ///
     /// Requests that a new check or limit rejects may all have succeeded before. Failures then count out of all requests.
     pub fn failures(&self, metric: Metric<'_>) -> Series {
-        self.statistics.series(&|cells| {
+        self.statistics.failure_series(&|cells| {
             let mut share = metric(cells);
             let is_retired = |name: &String| match cells.kind {
                 Kind::Backend => *name == backend_key(cells.second),

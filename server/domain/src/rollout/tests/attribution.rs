@@ -149,3 +149,29 @@ fn a_new_leader_knows_the_canary_s_past_although_the_last_rollout_was_in_the_sam
     world.run_each(300, traffic);
     assert_eq!(world.serving(), [3; 3], "{}", world.reason());
 }
+
+#[test]
+fn a_canary_that_stays_broken_after_a_failed_attempt_does_not_pass_the_next() {
+    for status in [401, 500] {
+        let broken = |at, _| Traffic::of(&[("/orders", if at == 0 { status } else { 200 }, 200)]);
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.run(180, |_| Traffic::of(&[("/orders", 200, 200)]));
+        for content in [2, 3] {
+            world.publish(content, How::default()).expect("published");
+            world.run_each(300, broken);
+            assert_eq!(
+                world.rollout().phase,
+                Phase::RolledBack,
+                "{status}, v{content}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_probe_that_failed_while_a_node_started_does_not_excuse_a_lost_health_path() {
+    let before = Traffic::of(&[("/orders", 200, 200), ("(no route)", 503, 1)]);
+    let after = Traffic::of(&[("/orders", 200, 200), ("(no route)", 404, 50)]);
+    let found = outcome(Impact::default(), JudgeOptions::default(), [before, after]);
+    assert_eq!(found, Phase::RolledBack);
+}
