@@ -18,7 +18,7 @@ const DECLARED: &str = "Content-Length: 100000000";
 /// More than KrakenD holds back.
 const LARGE_BYTES: usize = 20_000;
 
-/// What a backend does after the first chunk of its response.
+/// The behaviour of a backend after the first chunk of its response.
 #[derive(Clone, Copy)]
 enum Ending {
     Stall,
