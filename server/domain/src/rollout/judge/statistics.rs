@@ -9,8 +9,8 @@ use crate::series::{Cells, Kind, Merged, Packed};
 
 /// In a cache that is of any use, the request at this quantile is a hit.
 const HIT_QUANTILE: f64 = 0.25;
-/// A node that failed this share of an endpoint's requests was broken, and not just unlucky with its clients.
-const BROKEN_SHARE: f64 = 0.9;
+/// An endpoint or a backend that fails this share of its requests is broken, and not just unlucky with its clients.
+pub(super) const BROKEN_SHARE: f64 = 0.9;
 
 /// The two sides of an interval. A backend has a series for each of its hosts.
 #[derive(Clone, Default)]

@@ -1,7 +1,7 @@
 //! Compares counts with all requests of the same nodes, where a share within one endpoint or backend would mislead.
 
 use super::assessment::{MIN_BASELINE, Series};
-use super::statistics::{Metric, Statistics, count};
+use super::statistics::{BROKEN_SHARE, Metric, Statistics, count};
 use super::statuses::failed_calls;
 use super::target::Target;
 use crate::rollout::Share;
@@ -11,8 +11,6 @@ use crate::series::Cells;
 const MORE_FAILURES_Z: f64 = 2.5;
 /// With less than this part of its usual calls, a backend gets other calls than in its baselines.
 const FEWER_CALLS_PART: f64 = 0.75;
-/// A backend with this share of failed calls is broken.
-const BROKEN_SHARE: f64 = 0.9;
 /// An endpoint is starved with less than this part of the responses that it should have, if those are at least so many.
 const STARVED_PART: f64 = 0.25;
 const MIN_EXPECTED_RESPONSES: f64 = 20.0;
