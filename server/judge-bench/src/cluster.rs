@@ -199,6 +199,7 @@ impl<'s> Cluster<'s> {
             judgement: self.judgement.as_ref(),
             checks: &BTreeMap::new(),
             leading_since_ms: START_MS,
+            grace_ms: krakend_domain::LifeCycleSettings::default().grace_ms,
         };
         let Some(step) = next_step(&rollout, &self.state, &seen, self.now) else {
             return false;

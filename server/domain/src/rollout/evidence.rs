@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::judge::{Case, Judgement, judge, total_requests};
+use super::planner::MAX_STALL_MS;
 use super::{Culprit, History, Impact, Rollout};
 use crate::series::Packed;
 use crate::{ClusterState, Event, EventKind, LiveSample, Millis, NodeId, NodeState, SampleStream};
@@ -196,8 +197,7 @@ impl Evidence {
 
     /// Counts the time that all living nodes have reported. False when there is nothing new.
     pub fn advance(&mut self, state: &ClusterState, now: Millis) -> bool {
-        let is_active = |id| (state.node(id)).is_some_and(|it| it.state == NodeState::Active);
-        let living = self.nodes.values().filter(|it| is_active(it.node.id));
+        let living = self.nodes.values().filter(|it| it.is_awaited(state, now));
         let reported = living.map(|it| it.reported_until_ms);
         let until_ms = reported.filter(|until| until + MAX_LAG_MS >= now).min();
         let Some(until_ms) = until_ms.filter(|until| *until > self.until_ms) else {
@@ -265,6 +265,15 @@ impl NodeObservation {
             run: None,
             reported_until_ms: now,
         }
+    }
+
+    /// A switched node is awaited through a stall, because only its next sample shows whether it has crashed.
+    fn is_awaited(&self, state: &ClusterState, now: Millis) -> bool {
+        state.node(self.node.id).is_some_and(|it| match it.state {
+            NodeState::Active => true,
+            NodeState::Unreachable => self.is_new && now < it.state_since_ms + MAX_STALL_MS,
+            _ => false,
+        })
     }
 
     /// Whether the node program has crashed. The embedded gateway crashes with it, so only a new stream without a goodbye shows that.

@@ -20,6 +20,8 @@ const LOOK_AGAIN_MS: u64 = 60_000;
 const STATISTICS_WITHIN_MS: u64 = 150_000;
 /// A completed rollout is judged in windows of this length, so that a good half hour hides no bad minutes.
 const WATCH_WINDOW_MS: u64 = 600_000;
+/// A switched node may be unreachable for so long, as during a live migration or a route change, before it counts as lost.
+pub(super) const MAX_STALL_MS: u64 = 20_000;
 
 /// What the leader knows besides the state.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +33,8 @@ pub struct Seen<'a> {
     pub checks: &'a BTreeMap<String, CheckResult>,
     /// No deadline runs while nobody leads.
     pub leading_since_ms: Millis,
+    /// An ephemeral node that has been unreachable for so long is removed, and then looks like one that stopped cleanly.
+    pub grace_ms: u64,
 }
 
 /// One step. Append at the end: the position is the wire format.
@@ -98,12 +102,8 @@ pub fn next_step(
     };
     let step = match rollout.phase {
         Phase::Preparing => look.membership().or_else(|| look.preparing()),
-        Phase::Switching => {
-            (look.trouble().or_else(|| look.membership())).or_else(|| look.switching())
-        }
-        Phase::Verifying | Phase::AwaitingApproval => {
-            (look.trouble().or_else(|| look.membership())).or_else(|| look.verifying())
-        }
+        Phase::Switching => look.in_batch(Look::switching),
+        Phase::Verifying | Phase::AwaitingApproval => look.in_batch(Look::verifying),
         Phase::RollingBack => (!look.is_anybody_returning()).then_some(Step::Returned),
         Phase::Complete => look.watching(rollout.watched_until_ms?),
         Phase::Halted | Phase::RolledBack | Phase::Superseded => None,
@@ -250,28 +250,53 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// A node that was told to switch refuses, takes too long, or falls silent. Of many machines one dies now and then for reasons
-    /// of its own, so a tenth of the switched ones must. A canary always counts, or a version could take down one after another.
-    fn trouble(&self) -> Option<Step> {
-        let (mut ordered, mut lost) = (0, Vec::new());
-        for member in self.rollout.members() {
-            let (Some((_, ordered_ms)), Some(node)) = (member.ordered, self.node(member)) else {
-                continue;
-            };
-            ordered += 1;
-            if node.state != NodeState::Active {
-                lost.push(member);
-            } else if let Some(refusal) = node.refusal_of(self.rollout.version) {
+    /// While switched nodes are silent the rollout may fail, but it neither replaces them nor spreads the change.
+    fn in_batch(&self, phase_step: fn(&Self) -> Option<Step>) -> Option<Step> {
+        if let Some(failure) = self.failed_switch() {
+            return Some(failure);
+        }
+        let max_stall_ms = MAX_STALL_MS
+            .min(self.seen.grace_ms / 2)
+            .min(self.rollout.rules.node_deadline_ms);
+        if let Some(member) = self.silent_member(max_stall_ms) {
+            let node = member.culprit();
+            return Some(Step::Fail(Reason::Lost { node }, None));
+        }
+        if self.silent_member(0).is_some() {
+            return phase_step(self).filter(|it| matches!(it, Step::Fail(..)));
+        }
+        self.membership().or_else(|| phase_step(self))
+    }
+
+    /// An active node that has an order to switch refuses it, or takes too long.
+    fn failed_switch(&self) -> Option<Step> {
+        let mut active = self.rollout.members().filter(|it| self.is_active(it));
+        active.find_map(|member| {
+            let (_, ordered_ms) = member.ordered?;
+            if let Some(refusal) = self.node(member)?.refusal_of(self.rollout.version) {
                 let (node, text) = (member.culprit(), refusal.text.clone());
                 return Some(Step::Fail(Reason::Refused { node, text }, None));
-            } else if !self.has_switched(member) && self.is_late(ordered_ms) {
-                return Some(self.late(member));
             }
-        }
-        let node = lost.first()?.culprit();
+            (!self.has_switched(member) && self.is_late(ordered_ms)).then(|| self.late(member))
+        })
+    }
+
+    /// A switched node that has been unreachable for `min_ms`. Of many machines one dies now and then for reasons of its own, so a
+    /// tenth of the switched ones must be. A canary always counts, or a version could take down one after another.
+    fn silent_member(&self, min_ms: u64) -> Option<&'a Member> {
+        let ordered = self.rollout.members().filter(|it| it.ordered.is_some());
+        let ordered: Vec<_> = ordered
+            .filter_map(|it| Some((it, self.node(it)?)))
+            .collect();
+        let mut silent = ordered.iter().filter(|(_, node)| match node.state {
+            NodeState::Active => false,
+            NodeState::Unreachable => self.now.saturating_sub(node.state_since_ms) >= min_ms,
+            _ => true,
+        });
         let is_canary =
             self.follows_fleet() && self.rollout.at == 0 && self.rollout.rules.has_canary;
-        (is_canary || lost.len() * 10 >= ordered).then_some(Step::Fail(Reason::Lost { node }, None))
+        let counts = is_canary || silent.clone().count() * 10 >= ordered.len();
+        silent.next().filter(|_| counts).map(|(member, _)| *member)
     }
 
     fn switching(&self) -> Option<Step> {

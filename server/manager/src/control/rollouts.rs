@@ -113,6 +113,7 @@ impl Term {
                 prepared: &driver.prepared,
                 judgement: driver.judgement.as_ref(),
                 leading_since_ms: self.since_ms,
+                grace_ms: port.settings.grace_ms,
             };
             if let Some(step) = next_step(rollout, state, &seen, clock::decide_ms(state)) {
                 self.take(port, rollout, step).await;

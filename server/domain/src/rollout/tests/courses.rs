@@ -246,7 +246,7 @@ fn a_canary_that_is_stopped_gets_a_stand_in_and_one_that_falls_silent_fails() {
     // From the zone of the one that stopped.
     assert_eq!(world.serving(), [2, 1, 1]);
     world.set_state(1, NodeState::Unreachable);
-    world.settle();
+    world.run_well(20);
     assert_eq!(
         world.reason(),
         "gw-0001 became unreachable after its switch"

@@ -149,6 +149,7 @@ fn a_lost_canary_and_a_pipeline_s_abort_bar_nothing() {
         world.run_well(10);
         if is_lost {
             world.set_state(0, NodeState::Unreachable);
+            world.run_well(20);
         } else {
             world.steer(Action::Abort).expect("aborted");
         }

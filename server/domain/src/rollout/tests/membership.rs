@@ -110,7 +110,7 @@ fn a_killed_canary_fails_the_version_and_a_drained_one_is_replaced() {
     };
     let mut world = World::of_pods(20, twelve);
     world.set_state(world.canary(), NodeState::Unreachable);
-    world.settle();
+    world.run_well(20);
     assert!(matches!(world.rollout().reason, Some(Reason::Lost { .. })));
 
     let mut world = World::of_pods(3, canary_of_one());
@@ -287,4 +287,29 @@ fn a_drained_node_that_is_named_as_the_canary_is_replaced() {
         (world.rollout().phase, world.switched()),
         (Phase::Complete, 4)
     );
+}
+
+#[test]
+fn a_canary_that_stalls_holds_the_rollout_and_fails_it_only_if_it_has_crashed() {
+    for (has_crashed, end) in [(false, Phase::Complete), (true, Phase::RolledBack)] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.publish(2, How::default()).expect("published");
+        world.run_well(50);
+        world.set_state(0, NodeState::Unreachable);
+        world.run_well(10);
+        assert_eq!(world.rollout().phase, Phase::Verifying);
+        world.runs.insert(id(0), has_crashed.into());
+        world.set_state(0, NodeState::Active);
+        world.run_well(20);
+        assert_eq!(world.rollout().phase, end, "{}", world.reason());
+    }
+}
+
+#[test]
+fn a_killed_pod_fails_the_version_before_a_short_grace_period_removes_it() {
+    let mut world = World::of_pods(3, canary_of_one());
+    world.grace_ms = 15_000;
+    world.set_state(world.canary(), NodeState::Unreachable);
+    world.run_well(10);
+    assert!(matches!(world.rollout().reason, Some(Reason::Lost { .. })));
 }

@@ -38,6 +38,7 @@ struct World {
     index: u64,
     now: Millis,
     leading_since_ms: Millis,
+    grace_ms: u64,
     evidence: Option<Evidence>,
     judgement: Option<Judgement>,
     unprepared: BTreeMap<NodeId, String>,
@@ -75,6 +76,7 @@ impl World {
             index: 0,
             now: START,
             leading_since_ms: START,
+            grace_ms: 60_000,
             evidence: None,
             judgement: None,
             unprepared: BTreeMap::new(),
@@ -345,6 +347,7 @@ impl World {
             judgement: self.judgement.as_ref(),
             checks: &self.checks,
             leading_since_ms: self.leading_since_ms,
+            grace_ms: self.grace_ms,
         };
         let step = next_step(&rollout, &self.state, &seen, self.now)?;
         Some(Command::AdvanceRollout {
