@@ -64,7 +64,9 @@ pub fn command(verb: &str, rollout: &api::RolloutSummary) -> String {
 pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     // These are possible earlier, but something else comes first.
     let is_due = |action| match action {
-        Action::Retry => rollout.phase == Phase::RolledBack,
+        Action::Retry => {
+            rollout.phase == Phase::RolledBack || rollout.change == api::RolloutChange::Restart
+        }
         Action::Approve => rollout.phase != Phase::Paused,
         _ => true,
     };
