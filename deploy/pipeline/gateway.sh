@@ -21,7 +21,7 @@ check)
     cm config diff --file "$dir" "$@"
     ;;
 publish)
-    message=$(git -C "$dir" log -1 --format='%h %<(180,trunc)%s' | sed 's/ *$//')
+    message=$(git -C "$dir" log -1 --format='%h %<(180,trunc)%s' 2>/dev/null | sed 's/ *$//')
     # Without a terminal nothing is asked.
     cm config publish "$dir" --message "$message" --wait --timeout "${TIMEOUT:-3h}" --abort-on-failure "$@" </dev/null
     ;;
