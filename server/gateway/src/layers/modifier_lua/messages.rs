@@ -13,10 +13,11 @@ use super::raise;
 use super::run::{Reply, Run};
 use super::tree::Node;
 use super::values::{Args, name, number, push, text};
-use crate::body_buffer::read_body;
+use crate::body_buffer::{ReadBodyError, read_body};
 use crate::engine::{Body, ClientBody, Params, Request, Visit, escape};
 use crate::json::Json;
 use crate::layers::{go_names, url_query};
+use crate::memory_budget::BudgetError;
 
 struct LuaRequest;
 struct LuaResponse;
@@ -249,11 +250,17 @@ impl UserData for LuaResponse {
                 reply.set_body(text);
                 return Ok(Value::Nil);
             }
-            let Some(body) = reply.body.take() else {
+            // The body of a 101 is the WebSocket's connection.
+            let Some(body) = reply.body.take_if(|_| reply.status != 101) else {
                 return string(lua, "");
             };
             let read = wait_for(&runtime, read_body(body))?;
-            let bytes = read.map_err(|error| raise(lua, &error.to_string()))?;
+            let bytes = read.map_err(|error| match error {
+                ReadBodyError::Budget(BudgetError::Exhausted) => {
+                    raise(lua, &format!("{error}{SEPARATOR}503"))
+                }
+                _ => raise(lua, &error.to_string()),
+            })?;
             reply.body = Some(Body::full(bytes.clone()));
             string(lua, bytes)
         });
