@@ -8,11 +8,11 @@ use super::failure::{self, Part, SEPARATOR};
 use super::options::Options;
 use super::run::Run;
 use super::values::{Args, name, number};
-use super::{calls, messages, raise, values};
+use super::{calls, messages, raise, string_library, values};
 use crate::layers::LOG_TARGET;
 
 /// What the values of one script may take; a body of the largest size fits several times.
-const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
+pub const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
 /// A state that has grown beyond this is not kept.
 const MAX_KEPT_BYTES: usize = 8 * 1024 * 1024;
 /// Often enough to end a script in time, and too seldom to be felt.
@@ -158,6 +158,10 @@ fn prepared(lua: &Lua, side: Side, opens_libraries: bool) -> mlua::Result<Functi
     let globals = lua.globals();
     values::register(lua, &globals)?;
     calls::register(lua, &globals)?;
+    if opens_libraries {
+        let deadline = |lua: &Lua| Ok(Run::of(lua)?.deadline.into_std());
+        string_library::register(lua, &globals.get("string")?, deadline)?;
+    }
     match side {
         Side::Client => messages::register_context(lua, &globals)?,
         Side::Backends => messages::register_exchange(lua, &globals)?,
