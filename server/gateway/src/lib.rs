@@ -15,6 +15,7 @@ mod engine;
 mod error_chain;
 mod header_values;
 mod http1;
+mod interrupt;
 mod json;
 mod layers;
 mod memory_budget;

@@ -1,20 +1,32 @@
 //! Moves long computations off the threads that serve connections, so that one large message delays no other request.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use crate::cores;
+use crate::interrupt::{self, Trigger};
 use crate::json::Shape;
 use crate::memory_budget::{BudgetError, Reservation, UNCOUNTED_BYTES};
+
+/// A validation that takes longer starts again on a blocking thread.
+const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
 
 /// More computations at a time would only take more memory.
 static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores::number()));
 
 /// Runs `work` on a blocking thread. If the future is dropped before a worker is free, it never runs.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let permit = WORKERS.acquire().await;
+    run_with_permit(WORKERS.acquire().await, work).await
+}
+
+async fn run_with_permit<T: Send + 'static>(
+    permit: impl Send + 'static,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     let task = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         work()
@@ -35,11 +47,44 @@ pub async fn with_json_tree<T: Send + 'static>(
     if text.len() <= UNCOUNTED_BYTES {
         return Ok(work(&text));
     }
-    let budgeted = move || {
-        let _tree = Reservation::of(Shape::of(&text).tree_bytes())?;
-        Ok(work(&text))
-    };
-    Box::pin(run(budgeted)).await
+    Box::pin(run(move || within_budget(&text, work))).await
+}
+
+fn within_budget<T>(text: &Bytes, work: impl FnOnce(&Bytes) -> T) -> Result<T, BudgetError> {
+    let _tree = Reservation::of(Shape::of(text).tree_bytes())?;
+    Ok(work(text))
+}
+
+/// The workers of one schema or list of CEL rules. The size of an input does not bound their time, so they share no workers.
+pub struct ValidationWorkers(Arc<Semaphore>);
+
+impl Default for ValidationWorkers {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(cores::number())))
+    }
+}
+
+impl ValidationWorkers {
+    /// As [`with_json_tree`], for `work` that calls [`interrupt::checkpoint`]. Dropping the future interrupts it.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        text: Bytes,
+        work: impl Fn(&Bytes) -> T + Send + 'static,
+    ) -> Result<T, BudgetError> {
+        if text.len() <= UNCOUNTED_BYTES {
+            let trigger = Trigger::Deadline(Instant::now() + MAX_INLINE_TIME);
+            if let Some(result) = interrupt::run(trigger, || work(&text)) {
+                return Ok(result);
+            }
+        }
+        let token = CancellationToken::new();
+        let _cancel_on_drop = token.clone().drop_guard();
+        let permit = self.0.clone().acquire_owned().await;
+        let work =
+            move || interrupt::run(Trigger::Cancellation(token), || within_budget(&text, work));
+        let result = run_with_permit(permit, work).await;
+        result.expect("the work is interrupted only after this future is dropped")
+    }
 }
 
 #[cfg(test)]
@@ -54,6 +99,25 @@ mod tests {
             let thread = with_json_tree(text, |_| std::thread::current().id()).await;
             assert_eq!(thread.expect("it fits") == caller, stays);
         }
+    }
+
+    #[tokio::test]
+    async fn endless_validations_hold_up_no_other_and_end_when_they_are_dropped() {
+        let (costly, other) = (ValidationWorkers::default(), ValidationWorkers::default());
+        let large = Bytes::from(" ".repeat(UNCOUNTED_BYTES + 1));
+        let endless = (0..cores::number()).map(|_| {
+            costly.run::<()>(Bytes::new(), |_| {
+                loop {
+                    interrupt::checkpoint()
+                }
+            })
+        });
+        tokio::select! {
+            biased;
+            _ = futures::future::join_all(endless) => panic!("they have no end"),
+            result = other.run(large.clone(), |_| ()) => assert_eq!(result, Ok(())),
+        }
+        assert_eq!(costly.run(large, |_| ()).await, Ok(()));
     }
 
     #[tokio::test]

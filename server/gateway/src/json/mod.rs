@@ -189,10 +189,9 @@ impl Json {
     }
 
     /// As a tree of serde_json, whose numbers are not exact.
+    #[cfg(test)]
     pub fn to_value(&self) -> serde_json::Value {
-        let text = self.to_bytes();
-        let mut reader = serde_json::Deserializer::from_slice(&text);
-        serde::Deserialize::deserialize(&mut reader).unwrap_or_default()
+        serde_json::from_slice(&self.to_bytes()).unwrap_or_default()
     }
 
     /// The text to send.

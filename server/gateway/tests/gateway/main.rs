@@ -5,6 +5,7 @@ mod client_connections;
 #[path = "../collector/mod.rs"]
 #[allow(dead_code, reason = "each test reads a part of what a collector gets")]
 mod collector;
+mod costly_rules;
 mod crowded;
 mod documents;
 mod event_streams;

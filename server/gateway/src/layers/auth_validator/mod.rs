@@ -156,7 +156,7 @@ impl Validator {
             return Err(Denied::Revoked);
         }
         if let Some(expressions) = &self.expressions
-            && !expressions.pass(&Value::Object(claims.clone()))
+            && !Box::pin(expressions.pass(&Value::Object(claims.clone()))).await
         {
             return Err(Denied::Expression);
         }

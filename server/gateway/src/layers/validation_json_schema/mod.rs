@@ -1,6 +1,7 @@
 //! `validation/json-schema`: lets in only what fits the endpoint's schema.
 
 mod formats;
+mod metered_json;
 mod patterns;
 
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use jsonschema::error::{TypeKind, ValidationErrorKind as Kind};
 use jsonschema::{PatternOptions, PatternSyntax, Registry, ValidationError, Validator};
 use serde_json::{Value, json};
 
+use self::metered_json::{MeteredJson, node, with_error_limit};
 use self::patterns::OriginalPatterns;
 use super::{Notes, Place};
 use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
-use crate::offload::with_json_tree;
+use crate::offload::ValidationWorkers;
 
 /// Upper bound on the errors in one response.
 const MAX_ERRORS: usize = 50;
@@ -24,11 +26,12 @@ const SCHEMA_URI: &str = "json-schema:///endpoint.json";
 
 struct Validation {
     schema: Arc<Schema>,
+    workers: ValidationWorkers,
     next: NextProxy,
 }
 
 struct Schema {
-    validator: Validator,
+    validator: Validator<MeteredJson>,
     patterns: OriginalPatterns,
 }
 
@@ -42,12 +45,16 @@ pub fn check(schema: &Value, notes: &mut Notes) {
 
 pub fn wrap(schema: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
     let schema = Arc::new(compile(schema)?);
-    Ok(Arc::new(Validation { schema, next }))
+    Ok(Arc::new(Validation {
+        schema,
+        workers: ValidationWorkers::default(),
+        next,
+    }))
 }
 
 /// Compiles with KrakenD's formats and Go's regular expressions. Nothing is fetched: a schema must contain all that it refers to.
 fn compile(schema: &Value) -> Result<Schema, String> {
-    let mut options = jsonschema::options()
+    let mut options = jsonschema::options_for::<MeteredJson>()
         .with_pattern_options(
             PatternOptions::regex()
                 .size_limit(krakend_template::MAX_REGEX_BYTES)
@@ -96,7 +103,7 @@ impl Validation {
     async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
         let body = request.body.read(request.deadline).await?;
         let schema = self.schema.clone();
-        let checking = with_json_tree(body, move |body| schema.rejection(body));
+        let checking = self.workers.run(body, move |body| schema.rejection(body));
         let checked = tokio::time::timeout_at(request.deadline, checking).await;
         let checked = checked.map_err(|_| CallError::Timeout)?;
         match checked.map_err(CallError::from_request_budget)? {
@@ -118,14 +125,20 @@ impl Schema {
             Ok(body) => body,
             Err(error) => return Some(error.to_string()),
         };
-        (!self.validator.is_valid(&body)).then(|| self.format_errors(&body))
+        if self.validator.is_valid(node(&body)) {
+            return None;
+        }
+        let all = || self.format_errors(self.validator.iter_errors(node(&body)));
+        let first = || self.format_errors(self.validator.validate(node(&body)).err());
+        let message = with_error_limit(&body, all).or_else(|| with_error_limit(&body, first));
+        Some(message.unwrap_or_else(|| "- at '': too many errors to list".to_owned()))
     }
 
-    /// What is wrong, a line each, in the words that KrakenD's clients know.
-    fn format_errors(&self, body: &Value) -> String {
+    /// One line for each error, with the messages that KrakenD's clients know.
+    fn format_errors<'e>(&self, errors: impl IntoIterator<Item = ValidationError<'e>>) -> String {
         let mut lines: Vec<(String, String)> = Vec::new();
         let mut missing: Vec<(String, Vec<String>)> = Vec::new();
-        for error in self.validator.iter_errors(body).take(MAX_ERRORS) {
+        for error in errors.into_iter().take(MAX_ERRORS) {
             let place = error.instance_path().as_str().to_owned();
             if let Kind::Required { property } = error.kind() {
                 let name = quoted(property.as_str().unwrap_or_default());

@@ -2,23 +2,32 @@
 //!
 //! What an expression mentions says when it is asked, as with KrakenD. One that fails, or that cannot be answered, denies.
 
-use std::collections::HashMap;
-use std::sync::{Arc, LazyLock};
+mod rule;
+mod variables;
 
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use bytes::Bytes;
 use cel::common::ast::{Expr, IdedExpr, LiteralValue};
 use cel::parser::{Macro, MacroExprHelper};
-use cel::{Context, Env, ParseError, Program, Value};
-use chrono::{Local, SecondsFormat};
+use cel::{Env, ParseError, Program, Value};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 use krakend_template::translate_regex;
 use serde_json::Value as Options;
+use tokio::time::{Instant, timeout_at};
 
-use super::{NamedLog, Notes, Place, go_names};
+use self::rule::{Bindings, Rule};
+use self::variables::{RESPONSE_DATA, now, of_json, of_request, of_response, of_response_data};
+use super::{NamedLog, Notes, Place};
 use crate::engine::{Answer, Body, CallError, NextProxy, Proxy, Refusal, Request};
 use crate::json::Json;
-use crate::offload::with_json_tree;
+use crate::offload::ValidationWorkers;
+
+/// A token is checked before its endpoint's timeout begins.
+const TOKEN_RULE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const OF_REQUESTS: &str = "req";
 const OF_ANSWERS: &str = "resp";
@@ -188,15 +197,21 @@ pub fn passes_without_data(source: &str) -> Option<bool> {
     }
     // Only a response with a body has a status in expressions.
     let mut response = Answer::of(Json::empty_object());
-    response.body = Some(Body::full(bytes::Bytes::new()));
+    response.body = Some(Body::full(Bytes::new()));
     let now = now();
-    let mut context = Context::with_env(LANGUAGE.clone());
-    for name in VARIABLES {
-        if let Some(value) = of_answer(name, &response, &now) {
-            context.add_variable_from_value(name, value);
-        }
-    }
-    Some(matches!(program.execute(&context), Ok(Value::Bool(true))))
+    let mut bindings = bind(|name| of_response(name, &response, &now));
+    bindings.push((RESPONSE_DATA, of_response_data(b"{}")));
+    Some(matches!(
+        Rule::new(&program).evaluate(&bindings),
+        Ok(Value::Bool(true))
+    ))
+}
+
+fn bind(value: impl Fn(&str) -> Option<Value>) -> Bindings {
+    let names = VARIABLES.into_iter();
+    names
+        .filter_map(|name| Some((name, value(name)?)))
+        .collect()
 }
 
 fn compiled(source: &str) -> Result<Program, String> {
@@ -221,98 +236,131 @@ fn compiled(source: &str) -> Result<Program, String> {
     }
 }
 
-/// Expressions that are asked at the same time.
-struct Checks {
-    all: Vec<(Program, Vec<&'static str>)>,
+/// The rules of one stage: token, request or response.
+struct RuleSet {
+    rules: Vec<Rule>,
+    workers: ValidationWorkers,
     log: NamedLog,
 }
 
-impl Checks {
-    /// Those that mention something.
-    fn of(options: &Options, mentioned: &str, log: NamedLog) -> Result<Self, String> {
+impl RuleSet {
+    /// `None` if no expression mentions the stage.
+    fn of(options: &Options, stage: &str, log: NamedLog) -> Result<Option<Arc<Self>>, String> {
         let sources = options.as_array().into_iter().flatten();
         let sources = sources.filter_map(|one| one.get("check_expr")?.as_str());
-        let sources = sources.filter(|source| source.contains(mentioned));
-        let all = sources.map(|source| {
-            let program = compiled(source)?;
-            let references = program.references();
-            let used = VARIABLES.into_iter();
-            let used = used.filter(|name| references.has_variable(name)).collect();
-            Ok((program, used))
-        });
-        let all = all.collect::<Result<_, String>>()?;
-        Ok(Checks { all, log })
+        let sources = sources.filter(|source| source.contains(stage));
+        let rules = sources.map(|source| Ok(Rule::new(&compiled(source)?)));
+        let rules = rules.collect::<Result<Vec<_>, String>>()?;
+        let workers = ValidationWorkers::default();
+        Ok((!rules.is_empty()).then(|| {
+            Arc::new(Self {
+                rules,
+                workers,
+                log,
+            })
+        }))
     }
 
-    /// The number of the first expression that is not fulfilled. `value` gives what there is.
-    fn failed(&self, value: impl Fn(&str) -> Option<Value>) -> Option<usize> {
-        let mut all = self.all.iter().enumerate();
-        let failed = all.find(|(number, (program, used))| {
-            let mut context = Context::with_env(LANGUAGE.clone());
-            for name in used {
-                if let Some(value) = value(name) {
-                    context.add_variable_from_value(*name, value);
-                }
+    fn reads(&self, variable: &str) -> bool {
+        self.rules.iter().any(|it| it.reads(variable))
+    }
+
+    /// Converts only the variables that a rule reads.
+    fn bind(&self, value: impl Fn(&str) -> Option<Value>) -> Bindings {
+        bind(|name| self.reads(name).then(|| value(name))?)
+    }
+
+    /// The number of the first rule that does not hold. `response_data` is empty unless a rule needs it.
+    async fn first_failure(
+        self: &Arc<Self>,
+        bindings: Bindings,
+        response_data: Bytes,
+        deadline: Instant,
+    ) -> Result<Option<usize>, CallError> {
+        let rules = self.clone();
+        let evaluating = self.workers.run(response_data, move |data| {
+            let mut bindings = bindings.clone();
+            if !data.is_empty() {
+                bindings.push((RESPONSE_DATA, of_response_data(data)));
             }
-            let result = program.execute(&context);
-            let line = format_args!("expression #{number} returned {result:?}");
-            match result {
-                Ok(Value::Bool(true)) => self.log.debug(line),
-                _ => self.log.info(line),
-            }
-            !matches!(result, Ok(Value::Bool(true)))
+            (0..rules.rules.len()).find(|number| !rules.holds(*number, &bindings))
         });
-        failed.map(|(number, _)| number)
+        let Ok(result) = timeout_at(deadline, evaluating).await else {
+            self.log
+                .error("the expressions were not evaluated within the timeout");
+            return Err(CallError::Timeout);
+        };
+        result.map_err(CallError::from_response_budget)
+    }
+
+    fn holds(&self, number: usize, bindings: &Bindings) -> bool {
+        let result = self.rules[number].evaluate(bindings);
+        let holds = matches!(result, Ok(Value::Bool(true)));
+        let line = format_args!("expression #{number} returned {result:?}");
+        if holds {
+            self.log.debug(line);
+        } else {
+            self.log.info(line);
+        }
+        holds
     }
 }
 
-struct Checked {
-    before: Checks,
-    after: Arc<Checks>,
+struct CelLayer {
+    request_rules: Option<Arc<RuleSet>>,
+    response_rules: Option<Arc<RuleSet>>,
     next: NextProxy,
 }
 
 pub fn wrap(options: &Options, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
-    let (before, after) = (
-        Checks::of(options, OF_REQUESTS, place.log_of("CEL"))?,
-        Checks::of(options, OF_ANSWERS, place.log_of("CEL"))?,
-    );
-    Ok(match before.all.is_empty() && after.all.is_empty() {
-        true => next,
-        false => Arc::new(Checked {
-            before,
-            after: Arc::new(after),
-            next,
-        }),
-    })
+    let request_rules = RuleSet::of(options, OF_REQUESTS, place.log_of("CEL"))?;
+    let response_rules = RuleSet::of(options, OF_ANSWERS, place.log_of("CEL"))?;
+    if request_rules.is_none() && response_rules.is_none() {
+        return Ok(next);
+    }
+    Ok(Arc::new(CelLayer {
+        request_rules,
+        response_rules,
+        next,
+    }))
 }
 
-impl Checked {
+impl CelLayer {
     async fn pass(&self, request: Box<Request>) -> Result<Answer, CallError> {
-        let now = now();
-        let failed = self.before.failed(|name| of_request(name, &request, &now));
-        if let Some(number) = failed {
-            let mut refusal = denied(number);
-            refusal.is_skip = true;
-            return Err(CallError::Refused(refusal));
+        let (now, deadline) = (now(), request.deadline);
+        if let Some(rules) = &self.request_rules {
+            let bindings = rules.bind(|name| of_request(name, &request, &now));
+            if let Some(number) = rules
+                .first_failure(bindings, Bytes::new(), deadline)
+                .await?
+            {
+                let mut refusal = denied(number);
+                refusal.is_skip = true;
+                return Err(CallError::Refused(refusal));
+            }
         }
-        let answer = self.next.call(request).await?;
-        if !answer.errors.is_empty() {
-            // KrakenD asks nothing of an answer of which a part is missing.
-            return Ok(answer);
+        let response = self.next.call(request).await?;
+        // KrakenD does not check a partial response.
+        let Some(rules) = self
+            .response_rules
+            .as_ref()
+            .filter(|_| response.errors.is_empty())
+        else {
+            return Ok(response);
+        };
+        let bindings = rules.bind(|name| of_response(name, &response, &now));
+        let data = rules.reads(RESPONSE_DATA).then(|| response.data.to_bytes());
+        match rules
+            .first_failure(bindings, data.unwrap_or_default(), deadline)
+            .await?
+        {
+            Some(number) => Err(CallError::Refused(denied(number))),
+            None => Ok(response),
         }
-        let checks = self.after.clone();
-        let reads_data = checks.all.iter().any(|it| it.1.contains(&"resp_data"));
-        let data = reads_data.then(|| answer.data.to_bytes());
-        let checking = with_json_tree(data.unwrap_or_default(), move |_| {
-            (checks.failed(|name| of_answer(name, &answer, &now)), answer)
-        });
-        let (failed, answer) = checking.await.map_err(CallError::from_response_budget)?;
-        failed.map_or(Ok(answer), |number| Err(CallError::Refused(denied(number))))
     }
 }
 
-impl Proxy for Checked {
+impl Proxy for CelLayer {
     fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
         self.pass(request).boxed()
     }
@@ -324,95 +372,27 @@ fn denied(number: usize) -> Box<Refusal> {
 }
 
 /// What an endpoint's expressions ask of a token, which its check calls.
-pub struct TokenChecks(Checks);
+pub struct TokenChecks(Arc<RuleSet>);
 
 impl TokenChecks {
     /// `None` where no expression speaks of tokens.
     pub fn of(options: &Options, log: NamedLog) -> Result<Option<Self>, String> {
-        let checks = Checks::of(options, OF_TOKENS, log)?;
-        Ok((!checks.all.is_empty()).then_some(TokenChecks(checks)))
+        Ok(RuleSet::of(options, OF_TOKENS, log)?.map(Self))
     }
 
     /// Whether a token with these claims passes.
-    pub fn pass(&self, claims: &Options) -> bool {
+    pub async fn pass(&self, claims: &Options) -> bool {
         let now = now();
-        let failed = self.0.failed(|name| match name {
+        let bindings = self.0.bind(|name| match name {
             "JWT" => Some(of_json(claims)),
             "now" => Some(now.as_str().into()),
             _ => None,
         });
-        failed.is_none()
-    }
-}
-
-fn now() -> String {
-    Local::now().to_rfc3339_opts(SecondsFormat::Secs, true)
-}
-
-fn of_request(name: &str, request: &Request, now: &str) -> Option<Value> {
-    Some(match name {
-        "now" => now.into(),
-        "req_method" => request.method.as_str().into(),
-        "req_path" => request.path.as_str().into(),
-        "req_params" => {
-            let params = request.params.iter();
-            let params = params.map(|(name, value)| (go_names::param(name), value.clone()));
-            params.collect::<HashMap<_, _>>().into()
-        }
-        "req_headers" => of_headers(&request.headers),
-        "req_querystring" => {
-            let mut query = HashMap::<String, Vec<String>>::new();
-            for (name, value) in &request.query {
-                query.entry(name.clone()).or_default().push(value.clone());
-            }
-            query.into()
-        }
-        _ => return None,
-    })
-}
-
-fn of_answer(name: &str, answer: &Answer, now: &str) -> Option<Value> {
-    Some(match name {
-        "now" => now.into(),
-        "resp_completed" => Value::Bool(answer.is_complete),
-        // What is decoded has no status in KrakenD.
-        "resp_metadata_status" => {
-            let status = answer.body.as_ref().map(|_| answer.status.as_u16());
-            Value::Int(status.unwrap_or_default().into())
-        }
-        "resp_metadata_headers" => of_headers(&answer.headers),
-        "resp_data" => match answer.data.is_null() {
-            true => HashMap::<String, Value>::new().into(),
-            false => of_json(&answer.data.to_value()),
-        },
-        _ => return None,
-    })
-}
-
-fn of_headers(headers: &HeaderMap) -> Value {
-    let all = headers.keys().map(|name| {
-        let values = headers.get_all(name).iter();
-        let values = values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
-        (go_names::header(name.as_str()), values.collect::<Vec<_>>())
-    });
-    all.collect::<HashMap<_, _>>().into()
-}
-
-fn of_json(json: &Options) -> Value {
-    match json {
-        Options::Null => Value::Null,
-        Options::Bool(flag) => Value::Bool(*flag),
-        Options::Number(number) => match (number.as_i64(), number.as_f64()) {
-            (Some(number), _) => Value::Int(number),
-            (None, number) => Value::Float(number.unwrap_or_default()),
-        },
-        Options::String(text) => text.as_str().into(),
-        Options::Array(items) => Value::List(Arc::new(items.iter().map(of_json).collect())),
-        Options::Object(members) => {
-            let members = members.iter();
-            let members = members.map(|(name, value)| (name.clone(), of_json(value)));
-            members.collect::<HashMap<_, _>>().into()
-        }
+        let deadline = Instant::now() + TOKEN_RULE_TIMEOUT;
+        matches!(
+            self.0.first_failure(bindings, Bytes::new(), deadline).await,
+            Ok(None)
+        )
     }
 }
 
@@ -457,8 +437,8 @@ mod tests {
         assert_eq!(found(json!({"check_expr": "true"})).len(), 1);
     }
 
-    #[test]
-    fn a_token_passes_when_all_that_is_asked_of_it_is_so() {
+    #[tokio::test]
+    async fn a_token_passes_when_all_that_is_asked_of_it_is_so() {
         let options = json!([
             {"check_expr": "size(JWT.roles) > 1"},
             {"check_expr": "JWT.level >= 2 && now.startsWith('2')"},
@@ -466,9 +446,9 @@ mod tests {
         ]);
         let log = NamedLog::new(&Arc::new(Log::none()), "");
         let checks = TokenChecks::of(&options, log.clone()).unwrap().unwrap();
-        assert!(checks.pass(&json!({"roles": ["a", "b"], "level": 2})));
-        assert!(!checks.pass(&json!({"roles": ["a"], "level": 2})));
-        assert!(!checks.pass(&json!({"roles": ["a", "b"]})));
+        assert!(checks.pass(&json!({"roles": ["a", "b"], "level": 2})).await);
+        assert!(!checks.pass(&json!({"roles": ["a"], "level": 2})).await);
+        assert!(!checks.pass(&json!({"roles": ["a", "b"]})).await);
         assert!(TokenChecks::of(&json!([]), log).unwrap().is_none());
     }
 }
