@@ -11,13 +11,14 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
+use super::client_stream::ClientStream;
 use super::session::Session;
 use super::{Handler, Incoming, Port, Stage, UpgradedConnection, http2};
 use crate::header_values::is_event_stream;
@@ -212,7 +213,7 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
 async fn over_http1<H, S>(stream: S, client: Arc<Client<H>>, port: &Port, mut signals: Signals)
 where
     H: Handler,
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: ClientStream,
 {
     let mut session = Session::new(stream, &client);
     let ends_soon = || client.is_over.store(true, Ordering::Relaxed);

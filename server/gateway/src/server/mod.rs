@@ -2,6 +2,7 @@
 
 mod activity;
 mod bind;
+mod client_stream;
 mod connection;
 mod connection_limit;
 mod half_close;

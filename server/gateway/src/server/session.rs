@@ -10,19 +10,20 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use http::Request;
 use hyper::body::Body;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use super::Handler;
 use super::activity::Activity;
+use super::client_stream::ClientStream;
 use super::connection::{Client, is_endless};
 use super::half_close::HalfCloseProbe;
 use super::incoming::BodyDeadlines;
 use super::receiving::Receiving;
 use super::settings::Port;
 use super::upgrade::{OnUpgrade, UpgradeTask};
-use crate::http1::{self, Flaw, Out, RequestHead, Sending};
+use crate::http1::{self, Flaw, Out, RequestHead, Sending, Sizing};
 use crate::memory_budget::Reservation;
 
 /// A head that takes longer is given up where the configuration names no limit. One that has not begun may take for ever.
@@ -59,6 +60,8 @@ pub(super) struct Session<S> {
     timer: Option<Pin<Box<Sleep>>>,
     /// The client still sends a request that has its answer.
     is_cut: bool,
+    /// The response under way ends with the connection, so only a reset can show an HTTP/1.0 client that it is incomplete.
+    resets_on_close: bool,
     /// The client sends nothing more, but may still read.
     pub(super) is_read_closed: bool,
     /// For the head of the current request, if it is large.
@@ -99,7 +102,7 @@ impl<S> Session<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
+impl<S: ClientStream> Session<S> {
     pub(super) fn new<H>(stream: S, client: &Client<H>) -> Self {
         let port = &client.let_in;
         Self {
@@ -115,6 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             began: port.limits.head.map(|_| Instant::now()),
             timer: None,
             is_cut: false,
+            resets_on_close: false,
             is_read_closed: false,
             head_memory: Reservation::default(),
             upgrade: None,
@@ -256,6 +260,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         if answer_until.is_some_and(|until| Instant::now() >= until) {
             return Err(late(LATE_ANSWER));
         }
+        self.set_reset_on_close(sizing == Some(Sizing::ToEnd))?;
         let mut sending = Sending::new(body, sizing);
         let mut deadlines = SendDeadlines {
             write_deadline: answer_until,
@@ -269,11 +274,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             self.poll_send::<H>(&mut sending, &mut receiving, &mut deadlines, cx)
         });
         sent.await?;
+        self.set_reset_on_close(false)?;
         self.upgrade = upgrade.and_then(OnUpgrade::into_task);
         if is_kept {
             poll_fn(|cx| receiving.poll_skip(self, cx)).await?;
         }
         Ok(is_kept)
+    }
+
+    fn set_reset_on_close(&mut self, resets: bool) -> io::Result<()> {
+        if std::mem::replace(&mut self.resets_on_close, resets) != resets {
+            self.stream.set_reset_on_close(resets)?;
+        }
+        Ok(())
     }
 
     /// Sends a response, and meanwhile receives the rest of its request.
@@ -330,6 +343,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Ends a connection. A client that still sends would lose the last answer with it, so it gets a moment to see it, as from Go's
     /// server.
     pub(super) async fn close(mut self) {
+        if self.resets_on_close {
+            return;
+        }
         let ending = async {
             // Over TLS that is a message, which a client that reads nothing does not take.
             if self.stream.shutdown().await.is_ok() && self.is_cut {

@@ -1,5 +1,6 @@
 //! Clients that stall, close half of their connection, say next to nothing, or are too many.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -165,4 +166,26 @@ async fn beyond_the_connection_limit_health_is_served_and_requests_are_rejected(
     eventually("all have gone", || open_connections() == 0).await;
     let served = gateway.exchange("GET /none", "").await;
     assert!(served.starts_with("HTTP/1.1 404"), "{served}");
+}
+
+#[tokio::test]
+async fn an_http_1_0_client_gets_a_reset_only_if_a_response_without_a_length_is_cut() {
+    for (last_chunk, error) in [("0\r\n\r\n", None), ("", Some(ErrorKind::ConnectionReset))] {
+        let backend = raw::backend(move |mut stream| async move {
+            read_head(&mut stream).await;
+            let beginning = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n100000\r\n";
+            let response = [
+                &beginning[..],
+                &vec![0; 1 << 20],
+                b"\r\n",
+                last_chunk.as_bytes(),
+            ];
+            stream.write_all(&response.concat()).await.unwrap();
+        });
+        let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
+        let gateway = Gateway::with_endpoint(backend.await, endpoint);
+        let mut client = gateway.write("GET /a HTTP/1.0\r\n\r\n").await;
+        let read = tokio::io::copy(&mut client, &mut tokio::io::sink()).await;
+        assert_eq!(read.err().map(|it| it.kind()), error);
+    }
 }
