@@ -92,7 +92,9 @@ impl When {
 
 impl Static {
     fn add(&self, result: Result<Answer, CallError>) -> Result<Answer, CallError> {
-        if !self.when.fits(&result) {
+        // A client must learn that its body was rejected.
+        let status = result.as_ref().err().and_then(CallError::limit_status);
+        if !self.when.fits(&result) || status.is_some_and(|it| it.is_client_error()) {
             return result;
         }
         let mut answer = result.unwrap_or_else(|error| {
