@@ -22,7 +22,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::activity::Busy;
 use super::connection::{Client, Signals, drive, is_endless};
-use super::http2_body::{AbandonedUploads, Http2RequestBody};
+use super::http2_body::{ConnectionUploads, Http2RequestBody};
 use super::incoming::BodyDeadlines;
 use super::{Handler, Incoming, Port};
 use crate::memory_budget::Reservation;
@@ -51,9 +51,8 @@ pub(super) async fn serve<H, S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let responding = client.clone();
-    let abandoned = Arc::new(AbandonedUploads::default());
-    let service =
-        service_fn(move |request| respond(responding.clone(), abandoned.clone(), request));
+    let uploads = Arc::new(ConnectionUploads::default());
+    let service = service_fn(move |request| respond(responding.clone(), uploads.clone(), request));
     let max_head_bytes = u32::try_from(port.max_head_bytes).unwrap_or(u32::MAX);
     let executor = StreamExecutor {
         write_timeout: port.limits.answer,
@@ -121,7 +120,7 @@ async fn run_until_deadline(stream: impl Future, write_deadline: Option<Instant>
 
 async fn respond<H: Handler>(
     client: Arc<Client<H>>,
-    abandoned: Arc<AbandonedUploads>,
+    uploads: Arc<ConnectionUploads>,
     request: Request<hyper::body::Incoming>,
 ) -> io::Result<Response<ResponseBody<H::Body>>> {
     let busy = client.activity.begin();
@@ -134,7 +133,7 @@ async fn respond<H: Handler>(
         }
         let read_deadline = client.let_in.limits.request.map(|it| Instant::now() + it);
         let deadlines = BodyDeadlines::new(read_deadline, client.send_timeout);
-        let body = Http2RequestBody::new(body, deadlines, abandoned.clone());
+        let body = Http2RequestBody::new(body, deadlines, uploads.clone());
         Incoming::Wrapped(Box::new(body))
     });
     name_host(&mut request);
@@ -147,7 +146,7 @@ async fn respond<H: Handler>(
         response.headers(),
         response.body().size_hint().exact(),
     );
-    if client.is_ending() || abandoned.is_at_limit() {
+    if client.is_ending() || uploads.are_too_many_abandoned() {
         client.end.notify_one();
     }
     let response = response.map(|inner| ResponseBody {

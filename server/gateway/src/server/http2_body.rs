@@ -2,26 +2,73 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use tokio::time::{Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::incoming::{BodyDeadlines, RequestBodyError};
 
 /// After so many, a connection is shut down gracefully. h2 would close it later, and lose the responses under way.
 pub(super) const MAX_ABANDONED_UPLOADS: usize = 1_000;
 
-/// Counts the request bodies of one connection that were dropped before their end, as after a 429.
-#[derive(Debug, Default)]
-pub(super) struct AbandonedUploads(AtomicUsize);
+/// A body that was not read for so long may have closed the connection's window.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
 
-impl AbandonedUploads {
-    pub(super) fn is_at_limit(&self) -> bool {
-        self.0.load(Ordering::Relaxed) >= MAX_ABANDONED_UPLOADS
+/// The request bodies of one connection, which share its flow-control window.
+#[derive(Debug, Default)]
+pub(super) struct ConnectionUploads {
+    /// Dropped before their end, as after a 429.
+    abandoned: AtomicUsize,
+    /// Not being read, as behind a slow backend.
+    paused: AtomicUsize,
+    last_resumed: Mutex<Option<Instant>>,
+}
+
+impl ConnectionUploads {
+    pub(super) fn are_too_many_abandoned(&self) -> bool {
+        self.abandoned.load(Ordering::Relaxed) >= MAX_ABANDONED_UPLOADS
+    }
+
+    /// Whether unread data may have kept the client from sending within the last `period`.
+    fn may_have_blocked_client(&self, period: Duration) -> bool {
+        let last_resumed = *self
+            .last_resumed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.paused.load(Ordering::Relaxed) > 0
+            || last_resumed.is_some_and(|it| it.elapsed() < period)
+    }
+}
+
+/// Counts a body as paused until it is dropped.
+#[derive(Debug)]
+struct PauseGuard {
+    uploads: Arc<ConnectionUploads>,
+    since: Instant,
+}
+
+impl PauseGuard {
+    fn new(uploads: &Arc<ConnectionUploads>) -> Self {
+        uploads.paused.fetch_add(1, Ordering::Relaxed);
+        Self {
+            uploads: uploads.clone(),
+            since: Instant::now(),
+        }
+    }
+}
+
+impl Drop for PauseGuard {
+    fn drop(&mut self) {
+        if self.since.elapsed() >= MIN_PAUSE {
+            let last_resumed = self.uploads.last_resumed.lock();
+            *last_resumed.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
+        self.uploads.paused.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -30,13 +77,14 @@ pub(super) struct Http2RequestBody {
     inner: hyper::body::Incoming,
     deadlines: BodyDeadlines,
     timer: Option<Pin<Box<Sleep>>>,
-    abandoned: Arc<AbandonedUploads>,
+    uploads: Arc<ConnectionUploads>,
+    pause: Option<PauseGuard>,
 }
 
 impl Drop for Http2RequestBody {
     fn drop(&mut self) {
         if !self.inner.is_end_stream() {
-            self.abandoned.0.fetch_add(1, Ordering::Relaxed);
+            self.uploads.abandoned.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -45,17 +93,24 @@ impl Http2RequestBody {
     pub(super) fn new(
         inner: hyper::body::Incoming,
         deadlines: BodyDeadlines,
-        abandoned: Arc<AbandonedUploads>,
+        uploads: Arc<ConnectionUploads>,
     ) -> Self {
         Self {
             inner,
             deadlines,
             timer: None,
-            abandoned,
+            pause: Some(PauseGuard::new(&uploads)),
+            uploads,
         }
     }
 
     fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self
+            .uploads
+            .may_have_blocked_client(self.deadlines.stall_timeout())
+        {
+            self.deadlines.record_progress();
+        }
         let deadline = self.deadlines.next();
         let timer = &mut self.timer;
         let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
@@ -72,11 +127,13 @@ impl Body for Http2RequestBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.pause = None;
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(cx) else {
             ready!(self.poll_deadline(cx));
             return Poll::Ready(Some(Err(RequestBodyError::Timeout.into())));
         };
         self.deadlines.record_progress();
+        self.pause = (!self.inner.is_end_stream()).then(|| PauseGuard::new(&self.uploads));
         // hyper ends a body normally on RST_STREAM with NO_ERROR, and the backend would take the truncated upload for a whole one.
         if frame.is_none() && !self.inner.is_end_stream() {
             return Poll::Ready(Some(Err(RequestBodyError::Incomplete.into())));

@@ -124,6 +124,10 @@ impl BodyDeadlines {
         self.read_deadline.map_or(stalled, |it| it.min(stalled))
     }
 
+    pub(super) fn stall_timeout(&self) -> Duration {
+        self.stall_timeout
+    }
+
     pub(super) fn record_progress(&mut self) {
         self.stall_deadline = None;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use http_body_util::StreamBody;
+use http_body_util::{Full, StreamBody};
 use hyper::Request;
 use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -203,4 +203,43 @@ async fn a_script_that_reads_a_body_beyond_the_limit_leaves_the_client_its_413()
         "POST /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n";
     let mut client = gateway.write(request).await;
     assert_eq!(status(&read_head(&mut client).await.unwrap()), 413);
+}
+
+#[tokio::test]
+async fn a_static_fallback_does_not_hide_a_rejected_body() {
+    let extra = json!({"proxy": {"static": {"strategy": "errored", "data": {"a": 1}}}});
+    let gateway = gateway(Duration::from_millis(300), extra).await;
+    let mut client = gateway.write(&format!("{POST}\r\nab")).await;
+    assert_eq!(status(&read_head(&mut client).await.unwrap()), 408);
+}
+
+#[tokio::test]
+async fn an_http2_upload_that_waits_for_the_connection_window_is_not_timed_out() {
+    const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+    const BODY_BYTES: u64 = 32 << 20;
+    let backend = raw::backend(|mut stream| async move {
+        if read_head(&mut stream).await.unwrap().contains("stall") {
+            tokio::time::sleep(4 * SEND_TIMEOUT).await;
+        }
+        let _ = tokio::io::copy(&mut (&mut stream).take(BODY_BYTES), &mut tokio::io::sink()).await;
+        let _ = stream
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+            .await;
+    });
+    let limits = ConnectionLimits {
+        send_timeout: SEND_TIMEOUT,
+        ..ConnectionLimits::DEFAULT
+    };
+    let endpoint = json!({"method": "POST", "timeout": "1h", "input_headers": ["*"], "input_query_strings": ["*"]});
+    let gateway = Gateway::with_limits(limits, &json!({"use_h2c": true}), backend.await, endpoint);
+    let io = TokioIo::new(gateway.write("").await);
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
+    let (mut sender, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    let body = Full::new(Bytes::from(vec![0; BODY_BYTES as usize]));
+    let uploads = ["http://x/a?stall=1", "http://x/a?stall=2", "http://x/a"]
+        .map(|url| sender.send_request(Request::post(url).body(body.clone()).unwrap()));
+    for response in futures::future::join_all(uploads).await {
+        assert_eq!(response.unwrap().status(), 200);
+    }
 }
