@@ -94,6 +94,8 @@ impl Port {
     /// Whether a connection that was accepted under `earlier` is served as a new one would be. Renewed certificates do not count.
     pub(super) fn has_settings_of(&self, earlier: &Self) -> bool {
         self.tls.as_ref().map(Tls::settings) == earlier.tls.as_ref().map(Tls::settings)
+            && (self.tls.iter().zip(&earlier.tls))
+                .all(|(own, earlier)| own.has_authorities_of(earlier))
             && self.idle_within == earlier.idle_within
             && self.limits == earlier.limits
             && self.max_head_bytes == earlier.max_head_bytes

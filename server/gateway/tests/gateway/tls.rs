@@ -284,3 +284,31 @@ async fn a_connection_that_never_begins_its_handshake_counts_as_idle() {
         ""
     );
 }
+
+#[tokio::test]
+async fn a_connection_ends_after_its_authority_is_replaced_in_place() {
+    let (dir, first, second) = (tempfile::tempdir().unwrap(), authority(), authority());
+    certify(dir.path(), "a.test", &first);
+    let ca = dir.path().join("ca.pem");
+    let tls = json!({"keys": [pair(dir.path(), "a.test")], "enable_mtls": true, "ca_certs": [ca], "disable_system_ca_pool": true});
+    let gateway = Gateway::start(&Backend::start().await, USER);
+    let trust = |pem: String| {
+        std::fs::write(&ca, pem).unwrap();
+        gateway.server.set_port(port(tls.clone()));
+    };
+    trust(first.pem());
+    let client = Client {
+        certificate: Some(certify(dir.path(), "client", &first)),
+        ..client(&first)
+    };
+    let mut stream = client.connect(&gateway, "a.test").await.unwrap();
+    for (pem, closes) in [(first.pem() + &second.pem(), false), (second.pem(), true)] {
+        trust(pem);
+        stream
+            .write_all(b"HEAD /user HTTP/1.1\r\nHost: x\r\n\r\n")
+            .await
+            .unwrap();
+        let head = crate::raw::read_head(&mut stream).await.unwrap();
+        assert_eq!(head.contains("Connection: close"), closes, "{head}");
+    }
+}

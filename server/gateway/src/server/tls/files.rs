@@ -19,6 +19,8 @@ pub struct Tls {
     settings: TlsSettings,
     pub(in crate::server) config: Arc<ServerConfig>,
     stamps: Stamps,
+    /// The contents of `ca_certs`.
+    client_authorities: Vec<CertificateDer<'static>>,
 }
 
 impl Tls {
@@ -26,16 +28,24 @@ impl Tls {
     pub fn load(settings: TlsSettings) -> Result<Self, TlsError> {
         // Before the files: one that changes meanwhile is read once more.
         let stamps = stamps(&settings);
-        let config = Arc::new(server_config(&settings)?);
+        let client_authorities = client_authorities(&settings)?;
+        let config = Arc::new(server_config(&settings, &client_authorities)?);
         Ok(Self {
             settings,
             config,
             stamps,
+            client_authorities,
         })
     }
 
     pub(in crate::server) fn settings(&self) -> &TlsSettings {
         &self.settings
+    }
+
+    /// Whether no file of `ca_certs` has lost an authority since `earlier` was loaded.
+    pub(in crate::server) fn has_authorities_of(&self, earlier: &Self) -> bool {
+        let mut earlier = earlier.client_authorities.iter();
+        earlier.all(|it| self.client_authorities.contains(it))
     }
 
     /// Whether a file has changed since it was read.
@@ -51,7 +61,10 @@ fn stamps(settings: &TlsSettings) -> Stamps {
     Stamps::of(keys.chain(authorities))
 }
 
-fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
+fn server_config(
+    settings: &TlsSettings,
+    client_authorities: &[CertificateDer<'static>],
+) -> Result<ServerConfig, TlsError> {
     let provider = settings.spoken.provider();
     let keys = settings.keys.iter().map(|pair| certified(pair, &provider));
     let certificates = Certificates(keys.collect::<Result<_, _>>()?);
@@ -62,7 +75,8 @@ fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
     let builder = match &settings.clients {
         None => builder.with_no_client_auth(),
         Some(clients) => {
-            let verifier = ClientVerifier::new(trust_anchors(clients, &settings.keys)?, provider);
+            let anchors = trust_anchors(clients, client_authorities, &settings.keys)?;
+            let verifier = ClientVerifier::new(anchors, provider);
             let failed = |error| TlsError::new("tls.ca_certs", format!("{error}"));
             builder.with_client_cert_verifier(Arc::new(verifier.map_err(failed)?))
         }
@@ -79,23 +93,30 @@ fn certified(pair: &KeyFiles, provider: &CryptoProvider) -> Result<Arc<Certified
     tls::certified(certificate, (&pair.key, &at("private_key")), provider)
 }
 
+fn client_authorities(settings: &TlsSettings) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let mut authorities = Vec::new();
+    for path in settings.clients.iter().flat_map(|it| &it.files) {
+        for certificate in certificates(path, "tls.ca_certs")? {
+            let parsed = RootCertStore::empty().add(certificate.clone());
+            parsed
+                .map_err(|error| TlsError::new("tls.ca_certs", named(path, &error.to_string())))?;
+            authorities.push(certificate);
+        }
+    }
+    Ok(authorities)
+}
+
 /// As KrakenD: the machine's authorities, the configured ones, and the gateway's own certificates.
 fn trust_anchors(
     clients: &Authorities,
+    configured: &[CertificateDer<'static>],
     keys: &[KeyFiles],
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let mut anchors = Vec::new();
     if clients.system {
         anchors.extend(rustls_native_certs::load_native_certs().certs);
     }
-    for path in &clients.files {
-        for certificate in certificates(path, "tls.ca_certs")? {
-            let parsed = RootCertStore::empty().add(certificate.clone());
-            parsed
-                .map_err(|error| TlsError::new("tls.ca_certs", named(path, &error.to_string())))?;
-            anchors.push(certificate);
-        }
-    }
+    anchors.extend_from_slice(configured);
     for pair in keys {
         anchors.extend(certificates(&pair.certificate, &pair.at)?);
     }
