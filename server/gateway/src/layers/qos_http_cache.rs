@@ -5,6 +5,8 @@
 mod cache_control;
 mod response;
 
+use std::hash::BuildHasher as _;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 
 use http::header::{self, HeaderMap, HeaderName};
@@ -22,6 +24,8 @@ pub const NAMESPACE: &str = "qos/http-cache";
 
 /// Of a cache without a size of its own, which KrakenD lets grow until memory ends.
 const MAX_BYTES: u64 = 256 * 1024 * 1024;
+/// URLs share these counters by their hash. A collision only keeps one response from being stored.
+const INVALIDATION_COUNTERS: usize = 1_024;
 /// These can give a backend's requests credentials of their own, so only backends with the same ones share responses.
 const MODIFIERS: [&str; 3] = [
     "modifier/martian",
@@ -127,6 +131,13 @@ pub struct BackendCache {
 pub struct HttpCache {
     responses: Cache<String, Arc<CachedResponse>, Weight>,
     max_bytes: u64,
+    invalidations: Box<[AtomicU32]>,
+}
+
+/// A request's key, and the count of its invalidations before the request was sent.
+pub struct CacheKey {
+    text: String,
+    invalidations: u32,
 }
 
 /// Weighs an entry by its size. Each counts for at least this many bytes, which bounds their number.
@@ -147,32 +158,58 @@ impl HttpCache {
             // A higher estimate of the entries would shard the cache, and no shard would take a large response.
             responses: Cache::with_weighter(1, max_bytes, weight),
             max_bytes,
+            invalidations: (0..INVALIDATION_COUNTERS)
+                .map(|_| AtomicU32::new(0))
+                .collect(),
         }
     }
 
     /// `None` for a request that bypasses the cache.
-    pub fn key(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<String> {
+    pub fn key(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<CacheKey> {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let is_whole = !headers.contains_key(header::RANGE);
-        (is_read && is_whole).then(|| format!("{method} {uri}"))
+        let text = (is_read && is_whole).then(|| format!("{method} {uri}"))?;
+        let invalidations = self.invalidations(&text).load(SeqCst);
+        Some(CacheKey {
+            text,
+            invalidations,
+        })
     }
 
-    pub fn get(&self, key: &str, request: &HeaderMap) -> Option<Arc<CachedResponse>> {
-        self.responses.get(key).filter(|it| it.matches(request))
+    fn invalidations(&self, key: &str) -> &AtomicU32 {
+        &self.invalidations
+            [rustc_hash::FxBuildHasher.hash_one(key) as usize % INVALIDATION_COUNTERS]
     }
 
-    pub fn remove(&self, key: &str) {
-        self.responses.remove(key);
+    pub fn get(&self, key: &CacheKey, request: &HeaderMap) -> Option<Arc<CachedResponse>> {
+        self.responses
+            .get(&key.text)
+            .filter(|it| it.matches(request))
+    }
+
+    pub fn remove(&self, key: &CacheKey) {
+        self.responses.remove(&key.text);
     }
 
     /// Removes the responses of a resource that a request has changed (RFC 9111, 4.4).
     pub fn invalidate(&self, uri: &Uri) {
-        let keys = [Method::GET, Method::HEAD].map(|it| Self::key(&it, uri, &HeaderMap::new()));
-        keys.iter().flatten().for_each(|key| self.remove(key));
+        let keys = [Method::GET, Method::HEAD].map(|it| self.key(&it, uri, &HeaderMap::new()));
+        for key in keys.iter().flatten() {
+            self.invalidations(&key.text).fetch_add(1, SeqCst);
+            self.remove(key);
+        }
     }
 
-    pub fn insert(&self, key: String, response: Arc<CachedResponse>) {
-        self.responses.insert(key, response);
+    /// Stores a response, unless a write has overtaken its request.
+    pub fn insert(&self, key: CacheKey, response: Arc<CachedResponse>) {
+        let is_current = || self.invalidations(&key.text).load(SeqCst) == key.invalidations;
+        if is_current() {
+            self.responses.insert(key.text.clone(), response);
+            // Another core may have invalidated the key in between.
+            if !is_current() {
+                self.remove(&key);
+            }
+        }
     }
 
     /// Whether a body of this length can be stored.
@@ -187,14 +224,34 @@ mod tests {
 
     use super::*;
 
+    fn key(cache: &HttpCache, number: u32) -> CacheKey {
+        let uri = format!("/{number}").parse().unwrap();
+        cache.key(&Method::GET, &uri, &HeaderMap::new()).unwrap()
+    }
+
+    fn response() -> Arc<CachedResponse> {
+        let none = HeaderMap::new();
+        CachedResponse::new(&none, StatusCode::OK, &none, Credentials::OfClient).into()
+    }
+
     #[test]
     fn a_cache_holds_as_many_as_it_should() {
-        let (cache, none) = (HttpCache::new(Some((10_000, 5))), HeaderMap::new());
-        for key in 0..50 {
-            let response = CachedResponse::new(&none, StatusCode::OK, &none, Credentials::OfClient);
-            cache.insert(key.to_string(), Arc::new(response));
+        let cache = HttpCache::new(Some((10_000, 5)));
+        for number in 0..50 {
+            cache.insert(key(&cache, number), response());
         }
         assert_eq!(cache.responses.len(), 5);
-        assert!(cache.get("49", &none).is_some());
+        assert!(cache.get(&key(&cache, 49), &HeaderMap::new()).is_some());
+    }
+
+    #[test]
+    fn a_response_whose_request_a_write_has_overtaken_is_not_stored() {
+        let cache = HttpCache::new(None);
+        let overtaken = key(&cache, 1);
+        cache.invalidate(&Uri::from_static("/1"));
+        cache.insert(overtaken, response());
+        assert_eq!(cache.responses.len(), 0);
+        cache.insert(key(&cache, 1), response());
+        assert_eq!(cache.responses.len(), 1);
     }
 }

@@ -13,7 +13,7 @@ use crate::body_buffer::BodyBuffer;
 use crate::content_coding;
 use crate::engine::body::ClientBody;
 use crate::layers::qos_http_cache::{
-    BackendCache, CachedResponse, Freshness, HttpCache, has_directive,
+    BackendCache, CacheKey, CachedResponse, Freshness, HttpCache, has_directive,
 };
 
 /// Marks a response that says nothing about the health of the backend's host.
@@ -28,7 +28,7 @@ impl HttpClient {
         hop: &mut Hop,
         body: ClientBody,
     ) -> Result<Response<AnswerBody>, CallError> {
-        let Some(key) = HttpCache::key(&hop.method, &hop.uri, &hop.headers) else {
+        let Some(key) = cache.store.key(&hop.method, &hop.uri, &hop.headers) else {
             let response = self.send(hop, body).await?;
             if !hop.method.is_safe() && response.status().as_u16() < 400 {
                 cache.store.invalidate(&hop.uri);
@@ -50,7 +50,7 @@ impl HttpClient {
     async fn reuse_or_send(
         &self,
         cache: &BackendCache,
-        key: String,
+        key: CacheKey,
         cached: Option<Arc<CachedResponse>>,
         hop: &mut Hop,
         body: ClientBody,
@@ -106,7 +106,7 @@ fn from_cache(cached: &CachedResponse, headers: HeaderMap) -> Response<AnswerBod
 /// Stores a response once all of it has passed by, if it may be stored.
 fn store(
     cache: &BackendCache,
-    key: String,
+    key: CacheKey,
     request: &HeaderMap,
     response: Response<AnswerBody>,
 ) -> Response<AnswerBody> {
@@ -146,7 +146,7 @@ fn store(
 struct BodyRecorder {
     cache: Arc<HttpCache>,
     /// `None` once it is stored, or there is no memory to spare for it.
-    pending: Option<(String, CachedResponse, BodyBuffer)>,
+    pending: Option<(CacheKey, CachedResponse, BodyBuffer)>,
 }
 
 impl Listener for BodyRecorder {
