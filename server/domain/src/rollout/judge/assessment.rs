@@ -237,12 +237,17 @@ impl Series {
 
     /// Without the intervals in which the old nodes had an incident, which would drown a smaller difference.
     fn calm_intervals(&self) -> Vec<Pair> {
+        self.calm_indexes().map(|it| self.intervals[it]).collect()
+    }
+
+    /// The indexes of the intervals in which the old nodes had no incident.
+    pub fn calm_indexes(&self) -> impl Iterator<Item = usize> {
         let mut sorted: Vec<_> = self.intervals.iter().map(|it| it.old).collect();
         sorted.sort_by(|a, b| a.part().total_cmp(&b.part()));
         let usual: Share = sorted.iter().take(sorted.len().div_ceil(2)).copied().sum();
         let is_calm =
-            |it: &&Pair| !it.old.has_odds(4.0, usual) || it.old.z_score(usual) < INCIDENT_Z;
-        self.intervals.iter().filter(is_calm).copied().collect()
+            move |old: Share| !old.has_odds(4.0, usual) || old.z_score(usual) < INCIDENT_Z;
+        (0..self.intervals.len()).filter(move |it| is_calm(self.intervals[*it].old))
     }
 
     /// `None` where the switched nodes are not worse, or there is no baseline.

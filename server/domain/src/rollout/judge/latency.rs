@@ -203,6 +203,14 @@ fn measure(
         })
     };
     let (old_ms, past_ms) = (baseline_of(old), baseline_of(past));
+    // A backend's stall of a few seconds sets the old nodes' p99 for the whole window, and would excuse a lasting slowdown.
+    let without_stalls = |old_ms: f64| {
+        let usual_ms = past_ms.filter(|it| *it < old_ms).or(old.quantile(0.5))?;
+        let may_have_stalled = old_ms > case.options.settings.latency_limit_ms(usual_ms);
+        let series = (target.impact.is_changed && may_have_stalled).then(|| exceeding(usual_ms))?;
+        baseline_of(&target.statistics.old_latencies_in(series.calm_indexes()))
+    };
+    let old_ms = old_ms.map(|it| without_stalls(it).unwrap_or(it));
     let new_ms = new.quantile(level)?;
     let lowest_ms = old_ms.into_iter().chain(past_ms).reduce(f64::min)?;
     if new_ms <= case.options.settings.latency_limit_ms(lowest_ms) && !target.impact.is_changed {

@@ -186,6 +186,11 @@ impl<'a> Statistics<'a> {
         }
     }
 
+    /// The old nodes' latencies in the intervals with these indexes, without the warm-up.
+    pub fn old_latencies_in(&self, indexes: impl Iterator<Item = usize>) -> Merged {
+        merged(indexes.flat_map(|it| &self.warm[it].old))
+    }
+
     /// The failures among the requests that missed a cache, which are told from hits by their latency.
     pub fn failures_of_misses(&self, metric: Metric<'_>) -> MissFailures {
         let old = self.all.iter().flat_map(|it| &it.old);
