@@ -22,6 +22,8 @@ pub struct EndpointImpact {
     /// A rate limit differs, so that fewer 429 cannot be put down to a refilled quota.
     pub limit_changed: bool,
     pub backends_changed: bool,
+    /// More than its timing differs, so that its backends may get other requests or its clients other statuses.
+    pub forwarding_changed: bool,
     /// For requests without a route: the listener may reject other handshakes or request heads.
     pub listener_changed: bool,
     /// Its cache may be cold on a switched node.
@@ -47,6 +49,7 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     access_changed: true,
     limit_changed: true,
     backends_changed: true,
+    forwarding_changed: true,
     listener_changed: true,
     has_cache: false,
     mirrors_backend_status: false,

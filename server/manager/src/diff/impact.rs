@@ -31,6 +31,8 @@ const BACKEND_CREDENTIALS: [&str; 4] = [
     "auth/aws-sigv4",
     "auth/ntlm",
 ];
+/// Keys that cannot make a backend reject a request.
+const TIMING: [&str; 3] = ["timeout", "cache_ttl", "concurrent_calls"];
 const LIMITS: &str = "qos/ratelimit";
 /// JSON pointers to the settings that decide whether a request that matches no endpoint is served all the same.
 const ROUTING_SETTINGS: [&str; 12] = [
@@ -121,6 +123,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
         access_changed: is_unknown || access_differs(&old.root, &new.root),
         limit_changed: limits_differ(&old.root, &new.root),
         backends_changed: !equal(&old.root["host"], &new.root["host"]),
+        forwarding_changed: !equal(&without(&old.root, &TIMING), &without(&new.root, &TIMING)),
         ..EndpointImpact::default()
     };
     let between = |before, after| {
@@ -135,6 +138,8 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
             limit_changed: of_root.limit_changed || limits_differ(before, after),
             backends_changed: of_root.backends_changed
                 || !equal(&before["backend"], &after["backend"]),
+            forwarding_changed: of_root.forwarding_changed
+                || differs(&without(before, &TIMING), &without(after, &TIMING)),
             has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
             mirrors_backend_status: mirrors_backend_status(after),
             former_backends: former.cloned().collect(),
@@ -309,6 +314,16 @@ mod tests {
             impact.access_changed,
             impact.limit_changed,
         ]
+    }
+
+    #[test]
+    fn every_setting_but_timing_may_change_the_forwarded_request() {
+        for (key, expected) in [("timeout", false), ("input_headers", true)] {
+            let mut new = document();
+            new["endpoints"][0][key] = json!("x");
+            let impacts = impact(&document(), &new, Change::Version).0;
+            assert_eq!(impacts.values().any(|it| it.forwarding_changed), expected);
+        }
     }
 
     #[test]

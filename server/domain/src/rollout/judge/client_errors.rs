@@ -78,6 +78,7 @@ fn judge_endpoint(
     };
     let all = target.failures(&among(|it| it / 100 == 4));
     let is_likely_cause = impact.backends_changed
+        || impact.forwarding_changed
         || impact.access_changed
         || impact.limit_changed
         || impact.is_shadowed

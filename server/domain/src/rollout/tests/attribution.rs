@@ -175,3 +175,35 @@ fn a_probe_that_failed_while_a_node_started_does_not_excuse_a_lost_health_path()
     let found = outcome(Impact::default(), JudgeOptions::default(), [before, after]);
     assert_eq!(found, Phase::RolledBack);
 }
+
+#[test]
+fn fast_rejections_that_attract_more_requests_count_if_forwarding_has_changed() {
+    let mut impact = sharing_a_backend([CHANGED, UNCHANGED]);
+    for endpoint in impact.0.values_mut() {
+        (endpoint.limit_changed, endpoint.forwarding_changed) = (false, true);
+    }
+    let before = Traffic::of(&[("/orders", 200, 200)]);
+    let after = Traffic::of(&[("/orders", 200, 200), ("/orders", 401, 100)]);
+    let phase = outcome(impact, JudgeOptions::default(), [before, after]);
+    assert_eq!(phase, Phase::RolledBack);
+}
+
+#[test]
+fn a_short_stall_of_the_backend_neither_hides_a_slow_tail_nor_counts_as_one() {
+    let traffic = |slow: u64| Traffic {
+        answers: vec![
+            ("/orders", 200, 200 - slow, 10.0),
+            ("/orders", 201, slow, 2_000.0),
+        ],
+        ..Traffic::good()
+    };
+    for (slow, phase) in [(0, Phase::Complete), (14, Phase::RolledBack)] {
+        let mut world = World::new(3, Some(canary_of_one()));
+        world.run(180, |_| traffic(0));
+        world.publish(2, How::default()).expect("published");
+        world.run(20, |version| traffic(slow * (version - 1)));
+        world.run(10, |_| traffic(120));
+        world.run(300, |version| traffic(slow * (version - 1)));
+        assert_eq!(world.rollout().phase, phase, "{}", world.reason());
+    }
+}
