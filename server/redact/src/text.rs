@@ -242,7 +242,9 @@ fn pem(text: &str) -> Option<(Range<usize>, bool)> {
     let start = text.find(KEY_BEGINS)?;
     let (label, rest) = text[start + KEY_BEGINS.len()..].split_once("-----")?;
     let is_private = label.ends_with("PRIVATE KEY");
-    let end = rest.find(KEY_ENDS).and_then(|end| {
+    // A truncated certificate must not extend to the end of a private key that follows it.
+    let is_own_end = |end: &usize| is_private || !rest[..*end].contains(KEY_BEGINS);
+    let end = rest.find(KEY_ENDS).filter(is_own_end).and_then(|end| {
         let last = &rest[end + KEY_ENDS.len()..];
         Some(text.len() - last.len() + last.find("-----")? + 5)
     });
@@ -406,6 +408,11 @@ mod tests {
         let left = format!("before\n{certificate}\n[gone]\nafter");
         assert_eq!(hide(&text), left);
         assert_eq!(hide(&text[..text.len() - 40]), left[..left.len() - 6]);
+        let truncated = "-----BEGIN CERTIFICATE-----\nMIIB\n";
+        assert_eq!(
+            hide(&format!("{truncated}{key}")),
+            format!("{truncated}[gone]")
+        );
         // As a log has it.
         assert_eq!(hide(&format!("{} x", key.replace('\n', "\\n"))), "[gone] x");
     }
