@@ -111,6 +111,15 @@ pub fn latency_text(ms: Option<f64>) -> String {
     }
 }
 
+/// A latency without its unit, for a column of milliseconds.
+#[must_use]
+pub fn latency_ms(ms: f64) -> String {
+    match latency(ms) {
+        (_, "s") => integer(ms.round() as u64),
+        (value, _) => value,
+    }
+}
+
 /// `441 req/s`, or `no data`.
 #[must_use]
 pub fn rate_text(per_s: Option<f64>) -> String {
@@ -262,6 +271,14 @@ pub fn plain(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_column_of_milliseconds_has_no_seconds() {
+        assert_eq!(
+            [12.4, 12_400.0].map(latency_ms),
+            ["12".to_owned(), integer(12_400)]
+        );
+    }
 
     #[test]
     fn rates_in_a_column_have_one_decimal_and_groups_of_digits() {

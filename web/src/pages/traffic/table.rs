@@ -101,7 +101,7 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
             let name = view! { <code title=e.endpoint.clone()>{e.endpoint.clone()}</code> }.into_any();
             let parts = [("endpoint", e.endpoint.as_str()), ("method", e.method.as_str()), ("backend", "")];
             let outlier = e.latency.p99_ms.is_some_and(|ms| p99.len() >= 3 && ms > 1.3 * median && ms > 50.0);
-            let ms = |value: Option<f64>| value.map_or_else(|| view! { <span class="none">{format::NO_DATA}</span> }.into_any(), |v| format::latency(v).0.into_any());
+            let ms = |value: Option<f64>| value.map_or_else(|| view! { <span class="none">{format::NO_DATA}</span> }.into_any(), |v| format::latency_ms(v).into_any());
             view! {
                 <tr data-testid="endpoint" data-endpoint=e.endpoint.clone()>
                     <td class="method"><code>{e.method.clone()}</code></td>
