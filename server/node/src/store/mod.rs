@@ -25,7 +25,7 @@ pub use machine::Machine;
 pub use orders::{DrainWord, LastGood, Seen};
 
 /// What the node program keeps in its data directory.
-const OURS: [&str; 19] = [
+const OURS: [&str; 20] = [
     "control.sock",
     "drain.json*",
     "enrolment-nonce*",
@@ -42,6 +42,7 @@ const OURS: [&str; 19] = [
     "node.copy.json*",
     "node.json*",
     "node.key*",
+    "revoked-tokens*",
     "seen.json*",
     "statistics",
     "versions",
