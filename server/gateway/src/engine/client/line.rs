@@ -128,7 +128,7 @@ impl<B: Sent> Line<B> {
         out.push(b' ');
         if self.is_proxied {
             out.extend_from_slice(b"http://");
-            out.extend_from_slice(self.address.authority.as_str().as_bytes());
+            out.extend_from_slice(self.host.as_bytes());
         }
         let target = request.uri.path_and_query().map_or("/", |it| it.as_str());
         out.extend_from_slice(target.as_bytes());

@@ -62,7 +62,7 @@ async fn a_proxy_is_told_the_address_and_who_asks() {
         ("HTTP_PROXY", format!("http://a:b@{address}")),
         ("HTTPS_PROXY", format!("http://a:b@{address}")),
     ];
-    call(&variables, "http://backend.test/x?y=1")
+    call(&variables, "http://user:secret@backend.test/x?y=1")
         .await
         .expect("an answer");
     let plain = told.recv().await.expect("a request");
