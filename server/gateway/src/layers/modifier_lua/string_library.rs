@@ -1,5 +1,6 @@
 //! Replaces `string.find`, `match`, `gmatch` and `gsub` with functions that stop at the script's deadline.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Instant;
 
@@ -12,6 +13,8 @@ use super::values::Args;
 
 /// A pattern's items take 50 times its size, outside Lua's memory limit.
 const MAX_PATTERN_BYTES: usize = 64 * 1024;
+/// Lua allows 200 nested calls, and so many of `gsub` would overflow a thread's stack.
+const MAX_NESTED_CALLS: usize = 64;
 const SPECIAL_BYTES: &[u8] = b"^$*+?.([%-";
 
 /// The iterator is a Lua closure, because Rust can hold only a few thousand Lua values until the collector runs.
@@ -25,6 +28,8 @@ return function(subject, pattern)
   end
   return function() return advance(next_match(subject, pattern, from)) end
 end";
+
+thread_local!(static NESTED_CALLS: Cell<usize> = const { Cell::new(0) });
 
 /// Returns the deadline of the running script.
 type Deadline = fn(&Lua) -> Result<Instant>;
@@ -41,7 +46,14 @@ pub fn register(lua: &Lua, string: &Table, deadline: Deadline) -> Result<()> {
                 arguments,
                 deadline: deadline(lua)?,
             };
-            body(&call).map(MultiValue::from_vec)
+            let depth = NESTED_CALLS.get();
+            if depth == MAX_NESTED_CALLS {
+                return Err(raise(lua, "stack overflow"));
+            }
+            NESTED_CALLS.set(depth + 1);
+            let results = body(&call);
+            NESTED_CALLS.set(depth);
+            results.map(MultiValue::from_vec)
         })
     };
     string.set("find", function("find", find)?)?;
