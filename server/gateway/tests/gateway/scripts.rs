@@ -300,3 +300,54 @@ async fn the_service_s_script_waits_for_an_upload_as_long_as_its_endpoint_would(
         200
     );
 }
+
+#[tokio::test]
+async fn recursion_through_a_library_function_fails_only_its_request() {
+    let backend = Backend::start().await;
+    for call in [
+        "('a'):gsub('.', f)",
+        "('a'):gsub('.', setmetatable({}, {__index = f}))",
+        "('a'):gsub('.', coroutine.wrap(f))",
+        "('%s'):format(setmetatable({}, {__tostring = f}))",
+        "table.sort({1, 2}, f)",
+    ] {
+        let script = format!("function f() local _ = {call} end f()");
+        let options = json!({"modifier/lua-proxy": {"pre": script, "allow_open_libs": true}});
+        let gateway = Gateway::start(&backend, &endpoint("/a", "/user", options, json!({})));
+        assert_eq!(gateway.get("/a").await.status, 500, "{call}");
+    }
+}
+
+#[tokio::test]
+async fn random_numbers_differ_between_requests_whatever_the_seed() {
+    let backend = Backend::start().await;
+    let script = "math.randomseed(1) assert(math.random() < 1 and math.random(7, 7) == 7) \
+        response.load():data():set('n', math.random(1e14))";
+    let options = json!({"modifier/lua-proxy": {"post": script, "allow_open_libs": true}});
+    let gateway = Gateway::start(&backend, &endpoint("/a", "/user", options, json!({})));
+    let (first, second) = (gateway.get("/a").await, gateway.get("/a").await);
+    assert_ne!(first.json()["n"], second.json()["n"]);
+}
+
+#[tokio::test]
+async fn a_script_overrides_a_parameter_in_either_spelling() {
+    let backend = Backend::start().await;
+    backend.says("/mine", 200, "application/json", r#"{"is_mine": true}"#);
+    for name in ["id", "Id"] {
+        let script = format!("ctx.load():params('{name}', 'mine')");
+        let options = json!({"modifier/lua-endpoint": {"pre": script}});
+        let gateway = Gateway::start(&backend, &endpoint("/{id}", "/{id}", options, json!({})));
+        assert_eq!(gateway.get("/user").await.json()["is_mine"], true, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn the_urls_that_a_script_builds_are_percent_encoded() {
+    let backend = Backend::start().await;
+    backend.says("/user/a%20%C3%BC", 200, "application/json", r#"{"n": 1}"#);
+    let script = "local r = request.load() local url = r:url() .. '/' .. r:params('Id') \
+        assert(http_response.new(url):statusCode() == 200) r:url(url)";
+    let options = json!({"modifier/lua-backend": {"pre": script}});
+    let gateway = Gateway::start(&backend, &endpoint("/{id}", "/user", json!({}), options));
+    assert_eq!(gateway.get("/a%20%C3%BC").await.json()["n"], 1);
+}

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue, USER_AGENT};
-use http::{HeaderMap, Method, Uri};
+use http::{HeaderMap, Method};
 use mlua::{Lua, Table, UserData, UserDataMethods, Value};
 use tokio::time::timeout_at;
 
 use super::concurrency::wait_for;
+use super::messages::address;
 use super::raise;
 use super::run::Run;
 use super::values::{Args, name, push, text, texts};
@@ -36,8 +37,7 @@ fn call(lua: &Lua, args: Args) -> mlua::Result<LuaAnswer> {
     if matches!(args.len(), 0 | 2) {
         return Err(raise(lua, "need 1, 3 or 4 arguments"));
     }
-    let url = Uri::try_from(text(lua, &args, 0)?);
-    let url = url.map_err(|error| raise(lua, &format!("invalid URL: {error}")))?;
+    let url = address(lua, &args)?;
     let mut headers = HeaderMap::new();
     let (method, body) = match args.len() {
         1 => (Method::GET, ClientBody::Empty),

@@ -276,8 +276,14 @@ fn method(lua: &Lua, method: &mut Method, args: &[Value]) -> mlua::Result<Value>
     Ok(Value::Nil)
 }
 
-fn address(lua: &Lua, args: &[Value]) -> mlua::Result<Uri> {
-    let url = Uri::try_from(text(lua, args, 0)?);
+/// The first argument as a URL. As in Go, bytes that its path or query must not contain are percent-encoded.
+pub(super) fn address(lua: &Lua, args: &[Value]) -> mlua::Result<Uri> {
+    let mut origin = escape::text_of(text(lua, args, 0)?);
+    let scheme_end = origin.find("://").filter(|_| !origin.starts_with('/'));
+    let host_start = scheme_end.map_or(0, |it| it + "://".len());
+    let host_length = origin[host_start..].find(['/', '?', '#']);
+    let target = origin.split_off(host_length.map_or(origin.len(), |it| host_start + it));
+    let url = Uri::try_from(origin + &escape::target(target));
     url.map_err(|error| raise(lua, &format!("invalid URL: {error}")))
 }
 
@@ -301,10 +307,15 @@ fn params(
         return string(lua, found.map_or(Vec::new(), |it| escape::bytes(&it.1)));
     }
     let value = escape::text_of(text(lua, args, 1)?);
-    match found {
-        Some(param) => param.1 = value,
-        None => params.push((wanted, value)),
+    if found.is_none() {
+        params.push((wanted.clone(), String::new()));
     }
+    // KrakenD capitalizes all names on their way to the backends, so `Id` overrides `id`.
+    let backend_name = go_names::param(&wanted);
+    let same = params
+        .iter_mut()
+        .filter(|it| go_names::param(&it.0) == backend_name);
+    same.for_each(|it| it.1.clone_from(&value));
     Ok(Value::Nil)
 }
 

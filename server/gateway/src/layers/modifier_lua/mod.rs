@@ -10,6 +10,7 @@ mod headers;
 mod messages;
 mod options;
 mod pattern;
+mod random;
 mod run;
 mod script;
 mod state;

@@ -8,7 +8,7 @@ use super::failure::{self, Part, SEPARATOR};
 use super::options::Options;
 use super::run::Run;
 use super::values::{Args, name, number};
-use super::{calls, messages, raise, string_library, values};
+use super::{calls, messages, raise, random, string_library, values};
 use crate::layers::LOG_TARGET;
 
 /// What the values of one script may take; a body of the largest size fits several times.
@@ -161,6 +161,7 @@ fn prepared(lua: &Lua, side: Side, opens_libraries: bool) -> mlua::Result<Functi
     if opens_libraries {
         let deadline = |lua: &Lua| Ok(Run::of(lua)?.deadline.into_std());
         string_library::register(lua, &globals.get("string")?, deadline)?;
+        random::register(lua, &globals.get("math")?)?;
     }
     match side {
         Side::Client => messages::register_context(lua, &globals)?,
