@@ -66,6 +66,27 @@ pub fn check_endpoint(walk: &mut Walk, object: &Object<'_>, endpoint: &Endpoint)
     } else if regular.count() == 1 {
         let cause = "KrakenD applies an endpoint's flatmap_filter only when it merges several backends; move it to the backend";
         check_deletions(walk, object, cause);
+    } else {
+        check_merged_filters(walk, object);
+    }
+}
+
+/// KrakenD skips an endpoint's filters for a partial response, so they protect nothing while a backend fails.
+fn check_merged_filters(walk: &mut Walk, object: &Object<'_>) {
+    let has_item = |list: &Value, is_wanted: fn(&Value) -> bool| {
+        list.as_array().is_some_and(|it| it.iter().any(is_wanted))
+    };
+    let reads_data = |rule: &Value| {
+        rule["check_expr"]
+            .as_str()
+            .is_some_and(|it| it.contains("resp_data"))
+    };
+    let flatmap = namespace(object, proxy::NAMESPACE)
+        .filter(|it| has_item(&it.1[proxy_flatmap::NAME], proxy_flatmap::is_deletion));
+    let rules = namespace(object, "validation/cel").filter(|it| has_item(it.1, reads_data));
+    for (pointer, _) in flatmap.into_iter().chain(rules) {
+        let message = "if one backend fails, the data of the others is sent without this filter; filter confidential data on its backend";
+        walk.warn(CODE, pointer, message.to_owned());
     }
 }
 

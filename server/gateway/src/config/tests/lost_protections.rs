@@ -358,3 +358,16 @@ fn a_misspelt_list_of_origins_or_hosts_admits_all() {
         r#""security/http": {"allowed_hosts": ["a.example"], "is_development": true}"#;
     assert_plain_warning(&service(development), "every host is served");
 }
+
+#[test]
+fn a_filter_that_partial_responses_skip_is_reported() {
+    let rule = r#""validation/cel": [{"check_expr": "resp_data.public"}]"#;
+    for filter in [DELETION, rule] {
+        let merged = document(
+            "",
+            &extra(filter),
+            r#"}, {"url_pattern": "/second", "host": ["http://b"]"#,
+        );
+        assert_plain_warning(&merged, "if one backend fails");
+    }
+}
