@@ -1,4 +1,4 @@
-use krakend_domain::Sample;
+use krakend_domain::StatisticsSample;
 
 /// Format of an encoded sample: this byte, then postcard.
 const FORMAT: u8 = 1;
@@ -18,7 +18,7 @@ pub enum SampleError {
 }
 
 /// The sample's bytes on the wire and in the node's spool.
-pub fn encode_sample(sample: &Sample) -> Vec<u8> {
+pub fn encode_sample(sample: &StatisticsSample) -> Vec<u8> {
     let mut out = vec![FORMAT];
     if let Ok(bytes) = postcard::to_stdvec(sample) {
         out.extend(bytes);
@@ -28,19 +28,19 @@ pub fn encode_sample(sample: &Sample) -> Vec<u8> {
 
 /// As [`encode_sample`], with the generation of the one order that served from the sample's start to its end. Managers of the
 /// first release do not read so far.
-pub fn encode_served_sample(sample: &Sample, generation: u64) -> Vec<u8> {
+pub fn encode_served_sample(sample: &StatisticsSample, generation: u64) -> Vec<u8> {
     let mut out = encode_sample(sample);
     out.extend(generation.to_le_bytes());
     out
 }
 
 /// Reads what [`encode_sample`] wrote.
-pub fn decode_sample(bytes: &[u8]) -> Result<Sample, SampleError> {
+pub fn decode_sample(bytes: &[u8]) -> Result<StatisticsSample, SampleError> {
     decode_served_sample(bytes).map(|(sample, _)| sample)
 }
 
 /// The sample, and the generation that served where it names one.
-pub fn decode_served_sample(bytes: &[u8]) -> Result<(Sample, Option<u64>), SampleError> {
+pub fn decode_served_sample(bytes: &[u8]) -> Result<(StatisticsSample, Option<u64>), SampleError> {
     if bytes.len() > MAX_SAMPLE_BYTES {
         return Err(SampleError::TooLong(bytes.len()));
     }

@@ -8,9 +8,9 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use krakend_domain::{
     BackendSample, ClusterState, Command, DEFAULT_STATISTICS_BYTES, Digest, EndpointSample,
-    FleetName, GatewayKind, LiveSample, LiveSeries, LogEntry, MINUTE_MS, NodeId, NodeRegistration,
-    Order, RecordKey, Role, Sample, SampleStream, Sketch, StatisticsQuery, Tier, TokenRecord,
-    plan_step, query_statistics,
+    FleetName, GatewayKind, LatencySketch, LiveSample, LiveSeries, LogEntry, MINUTE_MS, NodeId,
+    NodeRegistration, RecordKey, RowSortOrder, SampleStreamId, StatisticsQuery, StatisticsSample,
+    TokenRecord, TokenRole, WindowTier, plan_step, query_statistics,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -109,7 +109,7 @@ struct World {
 pub fn run(arguments: &StatisticsArguments) -> Result<()> {
     let mut random = StdRng::seed_from_u64(1);
     let mut world = World::begun(arguments.nodes)?;
-    let minutes: Vec<Sample> = variants(arguments, REQUESTS, &mut random);
+    let minutes: Vec<StatisticsSample> = variants(arguments, REQUESTS, &mut random);
     let first = world.now;
     for minute in 0..60 {
         world.all_nodes(arguments.nodes, &minutes)?;
@@ -158,7 +158,7 @@ pub fn run(arguments: &StatisticsArguments) -> Result<()> {
 }
 
 /// Goes on as a group does, until what is kept fits.
-fn settled(world: &mut World, nodes: u32, samples: &[Sample]) -> Result<Room> {
+fn settled(world: &mut World, nodes: u32, samples: &[StatisticsSample]) -> Result<Room> {
     world.apply(Command::SetStatisticsLimit {
         max_bytes: DEFAULT_STATISTICS_BYTES,
         by: "manager-1".into(),
@@ -178,8 +178,8 @@ fn settled(world: &mut World, nodes: u32, samples: &[Sample]) -> Result<Room> {
         max_bytes,
         bytes,
         evicted: meta.evicted,
-        minutes_reach_h: reach_ms(Tier::FleetMinute) / HOUR_MS as f64,
-        hours_reach_days: reach_ms(Tier::FleetHour) / DAY_MS as f64,
+        minutes_reach_h: reach_ms(WindowTier::FleetMinute) / HOUR_MS as f64,
+        hours_reach_days: reach_ms(WindowTier::FleetHour) / DAY_MS as f64,
         tick_ms: Figures::of(world.tick_ms.clone()),
     })
 }
@@ -205,8 +205,8 @@ fn moved(key: &RecordKey, first: u64, hours: u64) -> Option<RecordKey> {
     };
     let back_ms = hours * HOUR_MS;
     // The hour that the ticks have begun is the same one again.
-    let other = series.tier != Tier::FleetTotal && series.start_ms >= first + HOUR_MS;
-    let over = back_ms >= series.tier.keep_ms().unwrap_or(0);
+    let other = series.tier != WindowTier::FleetTotal && series.start_ms >= first + HOUR_MS;
+    let over = back_ms >= series.tier.retention_ms().unwrap_or(0);
     if hours > 0 && (other || over) {
         return None;
     }
@@ -217,13 +217,13 @@ fn moved(key: &RecordKey, first: u64, hours: u64) -> Option<RecordKey> {
 
 fn by_tier(state: &ClusterState) -> BTreeMap<String, (u64, u64)> {
     let tiers = [
-        Tier::NodeDetail,
-        Tier::NodeMinute,
-        Tier::FleetMinute,
-        Tier::NodeHour,
-        Tier::FleetHour,
-        Tier::FleetTotal,
-        Tier::FleetLive,
+        WindowTier::NodeDetail,
+        WindowTier::NodeMinute,
+        WindowTier::FleetMinute,
+        WindowTier::NodeHour,
+        WindowTier::FleetHour,
+        WindowTier::FleetTotal,
+        WindowTier::FleetLive,
     ];
     let sum = |tier| {
         let windows = state.windows_from(tier, 0);
@@ -264,7 +264,7 @@ fn queries(world: &World, arguments: &StatisticsArguments) -> BTreeMap<String, F
                 to_ms,
                 step_ms,
                 top,
-                order: Order::Requests,
+                order: RowSortOrder::Requests,
             };
             let began = Instant::now();
             let answer = query_statistics(&world.state, &query);
@@ -285,20 +285,25 @@ fn last_minutes(
     let samples = variants(arguments, REQUESTS * STEP_MS / MINUTE_MS, random);
     let fleet = FleetName::default_fleet();
     let begin = world.now - 10 * MINUTE_MS;
-    let mut live = LiveSeries::begun(begin, u64::MAX);
+    let mut live = LiveSeries::new(begin, u64::MAX);
     let mut add_us = Vec::new();
     for step in 0..60 {
         let start_ms = begin + step * STEP_MS;
         for node in 1..=u128::from(arguments.nodes) {
             let sample = &samples[(step as usize + node as usize) % samples.len()];
-            let sample = Sample {
+            let sample = StatisticsSample {
                 seq: step + 1,
                 start_ms,
                 ..sample.clone()
             };
-            let from = (id(node), SampleStream(Uuid::from_u128(node)));
+            let from = (id(node), SampleStreamId(Uuid::from_u128(node)));
             let began = Instant::now();
-            live.add(start_ms + STEP_MS, &fleet, from, &[LiveSample::of(&sample)]);
+            live.add(
+                start_ms + STEP_MS,
+                &fleet,
+                from,
+                &[LiveSample::from_sample(&sample)],
+            );
             add_us.push(began.elapsed().as_secs_f64() * 1e6);
         }
     }
@@ -319,10 +324,10 @@ fn last_minutes(
                 to_ms: world.now,
                 step_ms: STEP_MS,
                 top: None,
-                order: Order::Requests,
+                order: RowSortOrder::Requests,
             };
             let began = Instant::now();
-            let answer = live.steps(&query).answer(&world.state, &mut query);
+            let answer = live.steps(&query).run_query(&world.state, &mut query);
             times.push(began.elapsed().as_secs_f64() * 1e3);
             std::hint::black_box(answer);
         }
@@ -344,8 +349,8 @@ fn name_of(at: u32) -> String {
 }
 
 /// Log-normal latencies of other medians for each endpoint.
-fn latency(median_ms: f64, requests: u64, random: &mut StdRng) -> Sketch {
-    let mut sketch = Sketch::default();
+fn latency(median_ms: f64, requests: u64, random: &mut StdRng) -> LatencySketch {
+    let mut sketch = LatencySketch::default();
     for _ in 0..requests {
         // The sum of twelve uniform numbers is normal enough.
         let normal = (0..12).map(|_| random.random::<f64>()).sum::<f64>() - 6.0;
@@ -354,9 +359,13 @@ fn latency(median_ms: f64, requests: u64, random: &mut StdRng) -> Sketch {
     sketch
 }
 
-fn variants(arguments: &StatisticsArguments, requests: u64, random: &mut StdRng) -> Vec<Sample> {
+fn variants(
+    arguments: &StatisticsArguments,
+    requests: u64,
+    random: &mut StdRng,
+) -> Vec<StatisticsSample> {
     (0..VARIANTS)
-        .map(|_| Sample {
+        .map(|_| StatisticsSample {
             seq: 0,
             start_ms: 0,
             end_ms: 0,
@@ -399,7 +408,7 @@ impl World {
         let first_token = TokenRecord {
             id: Uuid::from_u128(1),
             name: "admin".into(),
-            role: Role::Admin,
+            role: TokenRole::Admin,
             sha256: Digest([7; 32]),
             created_by: "bench".into(),
             expires_ms: None,
@@ -441,7 +450,7 @@ impl World {
         Ok(())
     }
 
-    fn all_nodes(&mut self, nodes: u32, variants: &[Sample]) -> Result<()> {
+    fn all_nodes(&mut self, nodes: u32, variants: &[StatisticsSample]) -> Result<()> {
         for node in 1..=nodes {
             self.seq += 1;
             let mut sample = variants[(self.seq % variants.len() as u64) as usize].clone();
@@ -449,7 +458,7 @@ impl World {
             sample.end_ms = self.now + MINUTE_MS;
             let command = Command::RecordStatistics {
                 node_id: id(u128::from(node)),
-                stream: SampleStream(Uuid::from_u128(9)),
+                stream: SampleStreamId(Uuid::from_u128(9)),
                 samples: vec![sample],
             };
             let began = Instant::now();
@@ -472,7 +481,7 @@ impl World {
 
 fn license(nodes: u32) -> krakend_domain::LicenseRecord {
     krakend_domain::LicenseRecord {
-        claims: krakend_domain::Claims {
+        claims: krakend_domain::LicenseClaims {
             subscriber: "bench".into(),
             level: "business".into(),
             max_nodes: nodes,

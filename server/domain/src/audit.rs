@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::{Digest, FleetName, Millis, Role, TokenId};
+use crate::{Digest, FleetName, Millis, TokenId, TokenRole};
 
 /// One write in the append-only trail. What was refused changed nothing and is not in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,10 +32,10 @@ pub struct AuditActor {
     pub token_id: Option<TokenId>,
     /// The token's name, or the manager's.
     pub name: String,
-    pub role: Option<Role>,
+    pub role: Option<TokenRole>,
     /// IP address of the caller.
     pub address: Option<String>,
-    pub via: AuditVia,
+    pub via: AuditChannel,
     /// `POST /v1/fleets/default/versions`; empty where nobody asked.
     pub request: String,
     /// What was asked for where the command alone does not say it: a publication that is a rollback.
@@ -44,7 +44,7 @@ pub struct AuditActor {
 
 /// The way by which a write came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AuditVia {
+pub enum AuditChannel {
     /// A browser's session.
     Web,
     Api,
@@ -52,7 +52,7 @@ pub enum AuditVia {
     Manager,
 }
 
-impl AuditVia {
+impl AuditChannel {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Web => "web",
@@ -76,7 +76,7 @@ pub struct AuditAnchor {
 #[error(
     "the record at log index {index} breaks the chain: its hash is {says}, expected {computed}"
 )]
-pub struct AuditBroken {
+pub struct AuditChainError {
     pub index: u64,
     pub says: Digest,
     pub computed: Digest,
@@ -84,16 +84,16 @@ pub struct AuditBroken {
 
 impl AuditRecord {
     /// Newest records that are kept.
-    pub const MAX_KEPT: usize = 100_000;
+    pub const MAX_RECORDS: usize = 100_000;
     /// Longest of each text that a caller gives, in bytes.
-    pub const MAX_TEXT: usize = 256;
+    pub const MAX_TEXT_BYTES: usize = 256;
 
     /// SHA-256 over netstrings (`length:text,`) of the hash before it in hexadecimal and the record's fields as the API
     /// shows them, times in milliseconds; what is absent is `-` alone. So that anybody can compute it from an export.
-    pub fn chained(&self, previous: &Digest) -> Digest {
+    pub fn chain_hash(&self, previous: &Digest) -> Digest {
         // Gathered first: many small updates cost the hash more than its blocks.
         let mut chain = String::with_capacity(512);
-        let mut put = |text: Option<&str>| match text {
+        let mut append = |text: Option<&str>| match text {
             Some(text) => {
                 // Writing to a string cannot fail.
                 let _ = write!(chain, "{}:{text},", text.len());
@@ -101,46 +101,46 @@ impl AuditRecord {
             None => chain.push('-'),
         };
         let actor = &self.actor;
-        put(Some(&previous.to_string()));
-        put(Some(&self.index.to_string()));
-        put(Some(&self.time_ms.to_string()));
-        put(Some(&self.action));
-        put(Some(&self.subject));
-        put(self.fleet.as_ref().map(FleetName::as_str));
-        put(actor.token_id.map(|id| id.to_string()).as_deref());
-        put(Some(&actor.name));
-        put(actor.role.map(role));
-        put(actor.address.as_deref());
-        put(Some(actor.via.as_str()));
-        put(Some(&actor.request));
-        put(self.idempotency_key.as_deref());
-        put(self.before.as_deref());
-        put(self.after.as_deref());
+        append(Some(&previous.to_string()));
+        append(Some(&self.index.to_string()));
+        append(Some(&self.time_ms.to_string()));
+        append(Some(&self.action));
+        append(Some(&self.subject));
+        append(self.fleet.as_ref().map(FleetName::as_str));
+        append(actor.token_id.map(|id| id.to_string()).as_deref());
+        append(Some(&actor.name));
+        append(actor.role.map(role_name));
+        append(actor.address.as_deref());
+        append(Some(actor.via.as_str()));
+        append(Some(&actor.request));
+        append(self.idempotency_key.as_deref());
+        append(self.before.as_deref());
+        append(self.after.as_deref());
         Digest(Sha256::digest(chain).into())
     }
 }
 
-fn role(role: Role) -> &'static str {
-    match role {
-        Role::Viewer => "viewer",
-        Role::Operator => "operator",
-        Role::Admin => "admin",
+fn role_name(role_name: TokenRole) -> &'static str {
+    match role_name {
+        TokenRole::Viewer => "viewer",
+        TokenRole::Operator => "operator",
+        TokenRole::Admin => "admin",
     }
 }
 
 /// Cuts what a caller gave, so that one write cannot fill the trail.
-pub(crate) fn cut(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii() && !byte.is_ascii_control();
-    if text.len() <= AuditRecord::MAX_TEXT && text.bytes().all(plain) {
+pub(crate) fn sanitize_text(text: &str) -> String {
+    let is_printable = |byte: u8| byte.is_ascii() && !byte.is_ascii_control();
+    if text.len() <= AuditRecord::MAX_TEXT_BYTES && text.bytes().all(is_printable) {
         return text.into();
     }
-    if text.len() <= AuditRecord::MAX_TEXT && !text.contains(char::is_control) {
+    if text.len() <= AuditRecord::MAX_TEXT_BYTES && !text.contains(char::is_control) {
         return text.into();
     }
     let line = text.replace(char::is_control, " ");
     match line
         .char_indices()
-        .find(|(at, _)| *at >= AuditRecord::MAX_TEXT)
+        .find(|(offset, _)| *offset >= AuditRecord::MAX_TEXT_BYTES)
     {
         Some((end, _)) => format!("{}…", &line[..end]),
         None => line,

@@ -17,7 +17,7 @@ pub const MAX_OFFSET_MS: u64 = 5_000;
 pub struct ClockRecord {
     pub hold: Option<ClockHold>,
     /// Managers whose clocks are wrong, and how far ahead of the median they were when that was noticed.
-    pub off: OrdMap<ManagerId, i64>,
+    pub skewed: OrdMap<ManagerId, i64>,
 }
 
 /// A stamp that jumped ahead and waits for an operator. Until then lease, licence and reap decisions are taken at the
@@ -38,32 +38,32 @@ pub struct ClockHold {
 
 /// Where a stamp moves the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Advance {
+pub struct ClockAdvance {
     pub now: Millis,
     /// The stamp was not believed: it is so far ahead.
     pub jumped_ms: Option<u64>,
 }
 
 /// The time after an entry stamped `stamp`. It never goes back and never jumps.
-pub fn advance(now: Millis, hold: Option<&ClockHold>, stamp: Millis) -> Advance {
-    let believed = |time: Millis| Advance {
+pub fn advance_time(now: Millis, hold: Option<&ClockHold>, timestamp: Millis) -> ClockAdvance {
+    let accept = |time: Millis| ClockAdvance {
         now: now.max(time),
         jumped_ms: None,
     };
-    let fits = |time: Millis| time.saturating_sub(now) <= MAX_JUMP_MS;
+    let is_plausible = |time: Millis| time.saturating_sub(now) <= MAX_JUMP_MS;
     // A group's first stamp has nothing to be compared with.
-    if now == 0 || fits(stamp) {
-        return believed(stamp);
+    if now == 0 || is_plausible(timestamp) {
+        return accept(timestamp);
     }
     if let Some(hold) = hold {
-        let moved = stamp.saturating_sub(hold.ahead_ms);
-        if fits(moved) {
-            return believed(moved);
+        let adjusted = timestamp.saturating_sub(hold.ahead_ms);
+        if is_plausible(adjusted) {
+            return accept(adjusted);
         }
     }
-    Advance {
+    ClockAdvance {
         now,
-        jumped_ms: Some(stamp.saturating_sub(now)),
+        jumped_ms: Some(timestamp.saturating_sub(now)),
     }
 }
 
@@ -73,10 +73,10 @@ pub enum ClockVerdict {
     /// Fewer than a quorum were read, so nothing can be said.
     Unknown,
     /// As far from the median as this, in milliseconds; positive: this clock is ahead.
-    Fits {
+    InSync {
         ahead_ms: i64,
     },
-    Off {
+    Skewed {
         ahead_ms: i64,
     },
 }
@@ -84,15 +84,15 @@ pub enum ClockVerdict {
 /// Compares this voter's clock with the median of those that were read. `others` are their clocks minus ours, in
 /// milliseconds. With an even number the nearer of the two in the middle counts: of two clocks that disagree nobody
 /// knows which is wrong, and a group of two must not stop for it.
-pub fn judge(others: &[i64], voters: usize) -> ClockVerdict {
+pub fn check_clock_skew(others: &[i64], voters: usize) -> ClockVerdict {
     if others.len() + 1 < voters / 2 + 1 {
         return ClockVerdict::Unknown;
     }
     let ahead_ms = ahead_of_median(0, others);
     if ahead_ms.unsigned_abs() > MAX_OFFSET_MS {
-        ClockVerdict::Off { ahead_ms }
+        ClockVerdict::Skewed { ahead_ms }
     } else {
-        ClockVerdict::Fits { ahead_ms }
+        ClockVerdict::InSync { ahead_ms }
     }
 }
 
@@ -116,10 +116,10 @@ fn ahead_of_median(own: i64, others: &[i64]) -> i64 {
 pub fn plan_clock_reports(
     readings: &BTreeMap<ManagerId, i64>,
     voters: &[ManagerId],
-    known: &OrdMap<ManagerId, i64>,
+    known_skews: &OrdMap<ManagerId, i64>,
 ) -> Vec<Command> {
-    let gone = known.keys().filter(|id| !voters.contains(id));
-    let mut reports: Vec<_> = gone
+    let former_voters = known_skews.keys().filter(|id| !voters.contains(id));
+    let mut reports: Vec<_> = former_voters
         .map(|id| Command::ReportClock {
             manager_id: *id,
             ahead_ms: None,
@@ -132,12 +132,12 @@ pub fn plan_clock_reports(
         let others = readings.iter().filter(|(other, _)| *other != id);
         let others: Vec<i64> = others.map(|(_, reading)| *reading).collect();
         let ahead_ms = ahead_of_median(*own, &others);
-        let off = ahead_ms.unsigned_abs() > MAX_OFFSET_MS;
+        let is_skewed = ahead_ms.unsigned_abs() > MAX_OFFSET_MS;
         // A clock at the limit is not told again and again.
-        let right = ahead_ms.unsigned_abs() <= MAX_OFFSET_MS / 2;
-        let ahead_ms = match known.contains_key(id) {
-            false if off => Some(ahead_ms),
-            true if right => None,
+        let is_in_sync = ahead_ms.unsigned_abs() <= MAX_OFFSET_MS / 2;
+        let ahead_ms = match known_skews.contains_key(id) {
+            false if is_skewed => Some(ahead_ms),
+            true if is_in_sync => None,
             _ => return None,
         };
         Some(Command::ReportClock {
@@ -150,7 +150,7 @@ pub fn plan_clock_reports(
 }
 
 /// A length of time for people, in its largest unit.
-pub fn span(ms: u64) -> String {
+pub fn format_duration(ms: u64) -> String {
     const UNITS: [(u64, &str); 4] = [
         (86_400_000, "days"),
         (3_600_000, "hours"),
@@ -183,32 +183,32 @@ mod tests {
 
     #[test]
     fn time_follows_stamps_and_never_goes_back() {
-        assert_eq!(advance(0, None, NOW).now, NOW);
-        assert_eq!(advance(NOW, None, NOW + 5).now, NOW + 5);
-        assert_eq!(advance(NOW, None, NOW - YEAR).now, NOW);
-        assert_eq!(advance(NOW, None, NOW - YEAR).jumped_ms, None);
+        assert_eq!(advance_time(0, None, NOW).now, NOW);
+        assert_eq!(advance_time(NOW, None, NOW + 5).now, NOW + 5);
+        assert_eq!(advance_time(NOW, None, NOW - YEAR).now, NOW);
+        assert_eq!(advance_time(NOW, None, NOW - YEAR).jumped_ms, None);
     }
 
     #[test]
     fn a_stamp_more_than_an_hour_ahead_is_not_believed() {
-        let edge = advance(NOW, None, NOW + MAX_JUMP_MS);
+        let edge = advance_time(NOW, None, NOW + MAX_JUMP_MS);
         assert_eq!((edge.now, edge.jumped_ms), (NOW + MAX_JUMP_MS, None));
-        let beyond = advance(NOW, None, NOW + MAX_JUMP_MS + 1);
+        let beyond = advance_time(NOW, None, NOW + MAX_JUMP_MS + 1);
         assert_eq!(beyond.now, NOW);
         assert_eq!(beyond.jumped_ms, Some(MAX_JUMP_MS + 1));
     }
 
     #[test]
-    fn while_a_jump_is_held_time_goes_on_at_its_pace_whoever_stamps() {
+    fn during_a_clock_hold_time_advances_at_the_normal_rate_under_any_leader() {
         let held = hold(YEAR);
-        let same_clock = advance(NOW, Some(&held), NOW + YEAR + 30_000);
+        let same_clock = advance_time(NOW, Some(&held), NOW + YEAR + 30_000);
         assert_eq!((same_clock.now, same_clock.jumped_ms), (NOW + 30_000, None));
-        let right_clock = advance(NOW + 30_000, Some(&held), NOW + 40_000);
+        let right_clock = advance_time(NOW + 30_000, Some(&held), NOW + 40_000);
         assert_eq!(
             (right_clock.now, right_clock.jumped_ms),
             (NOW + 40_000, None)
         );
-        let other_jump = advance(NOW, Some(&held), NOW + 3 * YEAR);
+        let other_jump = advance_time(NOW, Some(&held), NOW + 3 * YEAR);
         assert_eq!(
             (other_jump.now, other_jump.jumped_ms),
             (NOW, Some(3 * YEAR))
@@ -217,20 +217,23 @@ mod tests {
 
     #[test]
     fn a_clock_is_judged_by_the_median_of_a_quorum() {
-        let off = |ahead_ms| ClockVerdict::Off { ahead_ms };
-        let fits = |ahead_ms| ClockVerdict::Fits { ahead_ms };
-        assert_eq!(judge(&[], 3), ClockVerdict::Unknown);
-        assert_eq!(judge(&[], 1), fits(0));
-        assert_eq!(judge(&[10, -10], 3), fits(0));
-        assert_eq!(judge(&[-5_001, -6_000], 3), off(5_001));
-        assert_eq!(judge(&[-5_000, -6_000], 3), fits(5_000));
-        assert_eq!(judge(&[90_000, 90_001], 3), off(-90_000));
+        let skewed = |ahead_ms| ClockVerdict::Skewed { ahead_ms };
+        let in_sync = |ahead_ms| ClockVerdict::InSync { ahead_ms };
+        assert_eq!(check_clock_skew(&[], 3), ClockVerdict::Unknown);
+        assert_eq!(check_clock_skew(&[], 1), in_sync(0));
+        assert_eq!(check_clock_skew(&[10, -10], 3), in_sync(0));
+        assert_eq!(check_clock_skew(&[-5_001, -6_000], 3), skewed(5_001));
+        assert_eq!(check_clock_skew(&[-5_000, -6_000], 3), in_sync(5_000));
+        assert_eq!(check_clock_skew(&[90_000, 90_001], 3), skewed(-90_000));
         // One of the others is wrong, not this one.
-        assert_eq!(judge(&[3, i64::MAX / 2], 3), fits(-3));
+        assert_eq!(check_clock_skew(&[3, i64::MAX / 2], 3), in_sync(-3));
         // Of two nobody knows which is wrong.
-        assert_eq!(judge(&[90_000], 2), fits(0));
-        assert_eq!(judge(&[90_000], 3), fits(0));
-        assert_eq!(judge(&[90_000, 90_000, 90_000], 5), off(-90_000));
+        assert_eq!(check_clock_skew(&[90_000], 2), in_sync(0));
+        assert_eq!(check_clock_skew(&[90_000], 3), in_sync(0));
+        assert_eq!(
+            check_clock_skew(&[90_000, 90_000, 90_000], 5),
+            skewed(-90_000)
+        );
     }
 
     #[test]
@@ -238,27 +241,27 @@ mod tests {
         let id = uuid::Uuid::from_u128;
         let mut readings = BTreeMap::from([(id(1), 0), (id(2), 100), (id(3), 60_000)]);
         let voters = [1, 2, 3].map(id);
-        let mut known = OrdMap::new();
-        let reports = plan_clock_reports(&readings, &voters, &known);
+        let mut known_skews = OrdMap::new();
+        let reports = plan_clock_reports(&readings, &voters, &known_skews);
         assert!(
             matches!(&reports[..], [Command::ReportClock { manager_id, ahead_ms: Some(59_900) }] if *manager_id == id(3)),
             "{reports:?}"
         );
-        known.insert(id(3), 59_900);
-        assert!(plan_clock_reports(&readings, &voters, &known).is_empty());
+        known_skews.insert(id(3), 59_900);
+        assert!(plan_clock_reports(&readings, &voters, &known_skews).is_empty());
         readings.insert(id(3), 4_000);
         assert!(
-            plan_clock_reports(&readings, &voters, &known).is_empty(),
+            plan_clock_reports(&readings, &voters, &known_skews).is_empty(),
             "not yet"
         );
         readings.insert(id(3), 50);
-        let reports = plan_clock_reports(&readings, &voters, &known);
+        let reports = plan_clock_reports(&readings, &voters, &known_skews);
         assert!(matches!(
             &reports[..],
             [Command::ReportClock { ahead_ms: None, .. }]
         ));
         assert!(
-            plan_clock_reports(&readings, &[1, 2, 3, 4, 5, 6, 7].map(id), &known).is_empty(),
+            plan_clock_reports(&readings, &[1, 2, 3, 4, 5, 6, 7].map(id), &known_skews).is_empty(),
             "no quorum"
         );
     }
@@ -266,8 +269,8 @@ mod tests {
     #[test]
     fn a_wrong_clock_is_forgotten_with_its_manager() {
         let id = uuid::Uuid::from_u128;
-        let known = OrdMap::unit(id(3), 60_000);
-        let reports = plan_clock_reports(&BTreeMap::new(), &[1, 2, 4].map(id), &known);
+        let known_skews = OrdMap::unit(id(3), 60_000);
+        let reports = plan_clock_reports(&BTreeMap::new(), &[1, 2, 4].map(id), &known_skews);
         assert!(
             matches!(&reports[..], [Command::ReportClock { manager_id, ahead_ms: None }] if *manager_id == id(3)),
             "{reports:?}"
@@ -275,10 +278,10 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_told_in_their_largest_unit() {
-        assert_eq!(span(YEAR), "365 days");
-        assert_eq!(span(7_200_000), "2 hours");
-        assert_eq!(span(5_001), "5 seconds");
-        assert_eq!(span(900), "900 ms");
+    fn durations_are_formatted_in_their_largest_unit() {
+        assert_eq!(format_duration(YEAR), "365 days");
+        assert_eq!(format_duration(7_200_000), "2 hours");
+        assert_eq!(format_duration(5_001), "5 seconds");
+        assert_eq!(format_duration(900), "900 ms");
     }
 }

@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    Action, AuditActor, BackupReport, Chunk, Digest, ExternalCheck, FileDrift, FleetName,
-    GatewayKind, GossipKeyId, GossipKeyRecord, How, JUDGE_LEVEL, JoinTokenRecord, JudgeOptions,
-    JudgeSettings, Labels, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
-    NodeCertificate, NodeId, NodeProfile, NodeState, PROFILE_LEVEL, Policy, RELEASED_LEVEL,
-    ROLLOUT_LEVEL, Sample, SampleStream, SecretId, Step, TROUBLE_LEVEL, TokenId, TokenRecord,
-    TokenScope, Trouble,
+    AuditActor, BackupReport, ClusterIncident, Digest, ExternalCheck, FileDrift, FleetName,
+    GatewayKind, GossipKeyId, GossipKeyRecord, INCIDENT_LEVEL, JUDGE_LEVEL, JoinTokenRecord,
+    JudgeOptions, JudgeSettings, LicenseRecord, ManagerChange, ManagerId, Millis, NewEpoch,
+    NodeCertificate, NodeId, NodeLabels, NodeProfile, NodeState, PROFILE_LEVEL, RELEASED_LEVEL,
+    ROLLOUT_LEVEL, RolloutAction, RolloutOptions, RolloutPolicy, RolloutStep, SampleStreamId,
+    SecretId, StatisticsSample, TokenId, TokenRecord, TokenScope, UploadChunk,
 };
 
-pub use payloads::{ManagerRecord, NodeRegistration, Publication, Retry};
+pub use payloads::{ManagerRecord, NodeRegistration, RolloutRetry, VersionPublication};
 
 /// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct LogEntry {
 
 /// Of this there is nothing, so it cannot be read.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum Unreleased {}
+pub enum UnreleasedCommand {}
 
 /// Every way in which the cluster's state can change. Append variants at the end: the position is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -83,7 +83,7 @@ pub enum Command {
         /// The gateway's own words when it refused.
         refusal: Option<String>,
     },
-    Publish(Publication),
+    Publish(VersionPublication),
     InstallLicense(LicenseRecord),
     RemoveLicense {
         by: String,
@@ -97,8 +97,8 @@ pub enum Command {
     /// A node's samples, each exactly once by stream and sequence.
     RecordStatistics {
         node_id: NodeId,
-        stream: SampleStream,
-        samples: Vec<Sample>,
+        stream: SampleStreamId,
+        samples: Vec<StatisticsSample>,
     },
     /// Runs `command` unless the same key has run it within the last 24 hours of log time.
     Idempotent {
@@ -145,14 +145,14 @@ pub enum Command {
         ahead_ms: Option<i64>,
     },
     /// A piece of a body that is too large for one entry.
-    StageChunk(Chunk),
+    UploadChunk(UploadChunk),
     /// Publishes the body whose pieces are staged; the publication's own is empty.
-    PublishStaged {
+    PublishUpload {
         upload: Uuid,
-        publication: Publication,
+        publication: VersionPublication,
     },
     /// Forgets pieces that will not be published.
-    DropStaged {
+    DropUpload {
         upload: Uuid,
     },
     /// From now on commands and formats of this level may be used; there is no way back.
@@ -181,7 +181,7 @@ pub enum Command {
         problem: Option<String>,
     },
     /// Keeps the place of a command that no release wrote.
-    Former(Unreleased),
+    Reserved(UnreleasedCommand),
     /// A node has a session, but gossip does not reach it, or does again.
     ReportGossip {
         node_id: NodeId,
@@ -214,7 +214,7 @@ pub enum Command {
         until_ms: Millis,
         late: Vec<Millis>,
         /// Log index of the state that was passed on.
-        seen: u64,
+        exported_index: u64,
     },
     /// Where a node's own figures can be read.
     SetMetricsAddress {
@@ -280,22 +280,22 @@ pub enum Command {
         by: String,
     },
     /// A trouble has begun, with this description, or it has ended.
-    ReportTrouble {
-        trouble: Trouble,
+    ReportIncident {
+        incident: ClusterIncident,
         message: Option<String>,
     },
     /// A publication whose author says how it is to be rolled out. With `upload` its body is in staged pieces.
     PublishWith {
-        publication: Publication,
+        publication: VersionPublication,
         upload: Option<Uuid>,
-        how: Box<How>,
+        options: Box<RolloutOptions>,
         /// Of a bundle; they are stored already.
         files: Option<Vec<Digest>>,
     },
     /// `None` removes it.
     SetPolicy {
         fleet: FleetName,
-        policy: Option<Policy>,
+        policy: Option<RolloutPolicy>,
         by: String,
     },
     /// `None` ends the freeze.
@@ -308,14 +308,14 @@ pub enum Command {
     BeginRollout {
         fleet: FleetName,
         gateway: Option<GatewayKind>,
-        how: Box<How>,
+        options: Box<RolloutOptions>,
         by: String,
     },
     /// What a person or a pipeline wants of a rollout.
     SteerRollout {
         fleet: FleetName,
         id: u64,
-        action: Action,
+        action: RolloutAction,
         by: String,
         attended: bool,
     },
@@ -324,11 +324,11 @@ pub enum Command {
         fleet: FleetName,
         id: u64,
         revision: u64,
-        step: Box<Step>,
+        step: Box<RolloutStep>,
     },
     SetLabels {
         node_id: NodeId,
-        labels: Labels,
+        labels: NodeLabels,
     },
     /// A file for a bundle, compressed. With `upload` it is in staged pieces.
     StoreFile {
@@ -372,7 +372,7 @@ pub enum Command {
         check: Option<Box<ExternalCheck>>,
         by: String,
     },
-    RetryRollout(Box<Retry>),
+    RetryRollout(Box<RolloutRetry>),
 }
 
 impl Command {
@@ -388,14 +388,14 @@ impl Command {
             | Self::SetExternalCheck { .. }
             | Self::RetryRollout(_) => JUDGE_LEVEL,
             Self::AdvanceRollout { step, .. } => step.needs_level(),
-            Self::PublishWith { how, .. } | Self::BeginRollout { how, .. } => {
-                how.policy.needs_level()
+            Self::PublishWith { options, .. } | Self::BeginRollout { options, .. } => {
+                options.policy.needs_level()
             }
-            Self::SetPolicy { policy, .. } => {
-                policy.as_ref().map_or(ROLLOUT_LEVEL, Policy::needs_level)
-            }
+            Self::SetPolicy { policy, .. } => policy
+                .as_ref()
+                .map_or(ROLLOUT_LEVEL, RolloutPolicy::needs_level),
             Self::DeclareFleet { .. } => 11,
-            Self::ReportTrouble { .. } => TROUBLE_LEVEL,
+            Self::ReportIncident { .. } => INCIDENT_LEVEL,
             Self::SetFreeze { .. }
             | Self::SteerRollout { .. }
             | Self::SetLabels { .. }
@@ -442,19 +442,19 @@ impl Command {
     }
 
     /// What it publishes, in whichever form.
-    pub fn publication(&self) -> Option<&Publication> {
-        match self.without_options() {
+    pub fn publication(&self) -> Option<&VersionPublication> {
+        match self.without_judge_options() {
             Self::Publish(publication)
-            | Self::PublishStaged { publication, .. }
+            | Self::PublishUpload { publication, .. }
             | Self::PublishWith { publication, .. } => Some(publication),
             _ => None,
         }
     }
 
     /// As [`Self::plain`], and without the judge's options.
-    pub fn without_options(&self) -> &Self {
-        match self.plain() {
-            Self::WithJudgeOptions { command, .. } => command.plain(),
+    pub fn without_judge_options(&self) -> &Self {
+        match self.unwrapped() {
+            Self::WithJudgeOptions { command, .. } => command.unwrapped(),
             command => command,
         }
     }
@@ -471,9 +471,9 @@ impl Command {
     }
 
     /// What is to be done, without what is around it.
-    pub fn plain(&self) -> &Self {
+    pub fn unwrapped(&self) -> &Self {
         match self {
-            Self::Idempotent { command, .. } | Self::Audited { command, .. } => command.plain(),
+            Self::Idempotent { command, .. } | Self::Audited { command, .. } => command.unwrapped(),
             command => command,
         }
     }

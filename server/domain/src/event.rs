@@ -5,7 +5,7 @@ use crate::{FleetName, Millis};
 
 /// Something that happened to the cluster, as operators read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
+pub struct ClusterEvent {
     pub index: u64,
     /// Position among the events of the same entry, from 0.
     pub position: u32,

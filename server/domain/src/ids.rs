@@ -10,7 +10,7 @@ pub struct NodeId(pub Uuid);
 
 impl NodeId {
     /// The form for logs and screens, as in the documents of 2017.
-    pub fn krakend(&self) -> String {
+    pub fn to_prefixed_string(&self) -> String {
         format!("krakend_{}", self.0)
     }
 }
@@ -92,15 +92,15 @@ impl fmt::Display for Digest {
         let digits = self.0.iter().flat_map(|byte| [byte >> 4, byte & 15]);
         let text: [u8; 64] = {
             let mut text = [0; 64];
-            for (place, digit) in text.iter_mut().zip(digits) {
-                *place = DIGITS[usize::from(digit)];
+            for (slot, digit) in text.iter_mut().zip(digits) {
+                *slot = DIGITS[usize::from(digit)];
             }
             text
         };
         // Hexadecimal digits are UTF-8.
         let text = std::str::from_utf8(&text).unwrap_or_default();
-        let shown = f.precision().unwrap_or(text.len()).min(text.len());
-        f.write_str(&text[..shown])
+        let len = f.precision().unwrap_or(text.len()).min(text.len());
+        f.write_str(&text[..len])
     }
 }
 

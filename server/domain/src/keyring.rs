@@ -49,7 +49,7 @@ pub struct GossipKeyRecord {
 /// Which keys authenticate gossip. `None` in place of an id is the initial key, which derives from the group secret
 /// alone and was there before any command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keyring {
+pub struct GossipKeyring {
     /// Grows with each change.
     pub revision: u64,
     /// The one that signs.
@@ -62,7 +62,7 @@ pub struct Keyring {
     pub initial_removed: bool,
 }
 
-impl Keyring {
+impl GossipKeyring {
     /// Installed keys at most; a packet's key is searched among all.
     pub const MAX_KEYS: usize = 4;
 
@@ -71,7 +71,7 @@ impl Keyring {
     }
 
     /// The name that people see.
-    pub fn name(id: Option<GossipKeyId>) -> String {
+    pub fn key_name(id: Option<GossipKeyId>) -> String {
         id.map_or("initial".into(), |id| id.to_string())
     }
 }

@@ -11,14 +11,15 @@ mod event;
 mod health;
 mod idempotency;
 mod ids;
+mod incident;
 mod keyring;
 mod license;
 mod life_cycle;
 mod lineage;
 mod managers;
 mod node;
+mod node_operations;
 mod node_profile;
-mod operation;
 mod outcome;
 mod record;
 mod rollout;
@@ -26,76 +27,89 @@ mod secret;
 mod series;
 mod serving;
 mod sketch;
-mod staging;
 mod state;
 mod statistics;
 mod token;
 mod topic;
-mod trouble;
+mod upload;
 mod version;
 
-pub use audit::{AuditActor, AuditAnchor, AuditBroken, AuditRecord, AuditVia};
+pub use audit::{AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord};
 pub use backup::{BackupReport, BackupStatus, FailedBackup, SavedBackup};
 pub use clock::{
-    Advance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance, judge,
-    plan_clock_reports, span,
+    ClockAdvance, ClockHold, ClockRecord, ClockVerdict, MAX_JUMP_MS, MAX_OFFSET_MS, advance_time,
+    check_clock_skew, format_duration, plan_clock_reports,
 };
-pub use command::{Command, LogEntry, ManagerRecord, NodeRegistration, Publication, Retry};
-pub use event::{Event, EventKind};
-pub use health::{Endpoints, Finding, Health, HealthLimits, ReadEndpoints, Symptom, examine};
+pub use command::{
+    Command, LogEntry, ManagerRecord, NodeRegistration, RolloutRetry, VersionPublication,
+};
+pub use event::{ClusterEvent, EventKind};
+pub use health::{
+    EndpointReader, EndpointSet, HealthFinding, HealthLimits, HealthReport, HealthSymptom,
+    check_health,
+};
 pub use idempotency::IdempotencyRecord;
 pub use ids::{Digest, DigestError, FleetName, FleetNameError, ManagerId, NodeId, TokenId};
-pub use keyring::{GossipKeyId, GossipKeyRecord, Keyring};
+pub use incident::{ClusterIncident, INCIDENT_LEVEL, IncidentTracker};
+pub use keyring::{GossipKeyId, GossipKeyRecord, GossipKeyring};
 pub use license::{
-    Claims, FREE_LEVEL, FREE_MAX_NODES, LicenseCheck, LicenseNotes, LicenseRecord, LicenseState,
-    LicenseStatus, Limits, NOTICE_DAYS, day,
+    FREE_LEVEL, FREE_MAX_NODES, LicenseCheck, LicenseClaims, LicenseLimits, LicenseRecord,
+    LicenseState, LicenseStatus, LicenseTracking, NOTICE_DAYS, format_date,
 };
-pub use life_cycle::{FlapHistory, GossipView, LifeCycleSettings, Observation, plan_life_cycle};
+pub use life_cycle::{
+    FlapHistory, GossipLiveness, LifeCycleSettings, NodeLiveness, plan_life_cycle,
+};
 pub use lineage::{EpochCause, FormerGroup, NewEpoch};
 pub use managers::{
-    GroupObservation, ManagerChange, ManagerObservation, ManagerSettings, ManagerStep,
+    AutopilotSettings, GroupObservation, ManagerChange, ManagerObservation, MembershipStep,
     is_removal_safe, plan_managers,
 };
 pub use node::{
-    AppliedVersion, FormerNode, GatewayKind, NodeMove, NodeNote, NodeRecord, NodeState, Refusal,
-    Seat,
+    AppliedVersion, FormerNode, GatewayKind, GossipBlockage, NodeAddressChange, NodeRecord,
+    NodeState, SeatStatus, VersionRefusal,
 };
-pub use node_profile::{Capability, EjectedHost, MAX_EJECTED_HOSTS, NodeProfile, PROFILE_LEVEL};
-pub use operation::{DrainOrder, Draining, FileDrift};
-pub use outcome::{Applied, Outcome, Rejected};
-pub use record::{RecordError, RecordKey};
+pub use node_operations::{ActiveDrain, DrainOrder, FileDrift};
+pub use node_profile::{
+    EjectedHost, MAX_EJECTED_HOSTS, NodeCapability, NodeProfile, PROFILE_LEVEL,
+};
+pub use outcome::{ApplyOutcome, CommandError, CommandOutput};
+pub use record::{RecordDecodeError, RecordKey};
 pub use rollout::{
-    Action, Amount, Batch, Batches, Canary, Change, CheckKind, CheckOutcome, CheckResult,
-    ComparedEndpoint, Comparison, ComparisonDetails, Credential, Culprit, EndpointImpact,
-    EndpointPattern, Evidence, Expectation, ExternalCheck, Figures, FindingKind, FleetJudge,
-    Freeze, History, How, Impact, JUDGE_LEVEL, JudgeOptions, JudgeSettings, Judgement, Labels,
-    MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, Member, NodeOrder, Note, OnFailure, Phase, Plan, Policy,
-    PolicyError, ROLLOUT_LEVEL, Reason, ReportedSample, Rollout, Rules, Seen, Share, Step, Subject,
-    Verdict, WATCH_MS, WhenQuiet, is_label_key, next_step, plan_batches,
+    BatchMember, BatchSizes, CanarySelector, ChangeImpact, CheckCredential, CheckKind,
+    CheckOutcome, CheckResult, ComparedEndpoint, ComparisonDetails, EndpointImpact,
+    EndpointPattern, ExpectedFinding, ExternalCheck, FailureAction, FindingKind, FindingSubject,
+    FleetJudgeConfig, JUDGE_LEVEL, JudgeNote, JudgeOptions, JudgeSettings, JudgeVerdict,
+    LowTrafficAction, MAX_EXTERNAL_CHECKS, MEMBERSHIP_LEVEL, NodeAmount, NodeLabels, NodeOrder,
+    NodeRef, Observations, PolicyError, ROLLOUT_LEVEL, ReportedSample, RequestShare,
+    ResponseMetrics, Rollout, RolloutAction, RolloutBatch, RolloutChange, RolloutEvidence,
+    RolloutFreeze, RolloutJudgement, RolloutOptions, RolloutPhase, RolloutPlan, RolloutPolicy,
+    RolloutReason, RolloutRules, RolloutStep, TrafficComparison, TrafficHistory, WATCH_MS,
+    is_label_key, next_step, plan_batches,
 };
 pub use secret::{
-    CertificateLife, Dependents, NodeCertificate, SecretHolder, SecretId, SecretRecord, SecretStep,
-    next_secret_step, voters_without,
+    CertificateLifetime, ManagerSecrets, NodeCertificate, SecretDependents, SecretId, SecretRecord,
+    SecretRotationStep, next_secret_step, voters_without,
 };
 pub use series::{
-    Cells, DEFAULT_STATISTICS_BYTES, ErrorRow, HOUR_MS, Header, Kind, LiveSample, LiveSeries,
-    LiveSteps, MIN_STATISTICS_BYTES, MINUTE_MS, Merged, NodeRow, OTHER_SERIES, Order, Packed,
-    ProcessStep, QueryError, Row, SeriesKey, SeriesMeta, SeriesRow, StatisticsAnswer,
-    StatisticsQuery, StepFigures, Tier, plan_step, query_statistics,
+    DEFAULT_STATISTICS_BYTES, ErrorRow, HOUR_MS, LiveSample, LiveSeries, LiveSteps,
+    MIN_STATISTICS_BYTES, MINUTE_MS, MergedSeries, NodeRow, OTHER_SERIES, PackedSeries,
+    PackedWindow, ProcessUsage, QueryError, RowSortOrder, SeriesKey, SeriesKind, SeriesMeta,
+    StatisticsQuery, StatisticsResult, StepTotals, TimeSeriesRow, TotalsRow, WindowHeader,
+    WindowTier, plan_step, query_statistics,
 };
 pub use serving::{SERVING_LEVEL, VersionHistory, VersionStatus};
-pub use sketch::{FlatSketch, Sketch};
-pub use staging::{Chunk, StagedBody};
+pub use sketch::{EncodedSketch, LatencySketch};
 pub use state::{
-    ClusterState, DEFAULT_KEEP_VERSIONS, Fleet, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS, Meta,
-    StoredFile, plural,
+    ClusterMeta, ClusterState, DEFAULT_KEEP_VERSIONS, FleetRecord, MAX_VERSION_RECORDS,
+    MIN_KEEP_VERSIONS, StoredBundleFile, plural,
 };
 pub use statistics::{
-    BackendSample, EndpointSample, RecentSample, Sample, SampleStream, WINDOW_MS, WindowKey,
+    BackendSample, EndpointSample, SampleStreamId, SampleSummary, StatisticsSample, WINDOW_MS,
+    WindowKey,
 };
-pub use token::{JoinRole, JoinTokenRecord, Role, TokenRecord, TokenScope};
-pub use topic::{Changes, Topic};
-pub use trouble::{TROUBLE_LEVEL, Trouble, TroubleWatch};
+pub use token::{JoinRole, JoinTokenRecord, TokenRecord, TokenRole, TokenScope};
+pub use topic::{TopicChanges, WatchTopic};
+pub use upload::{PendingUpload, UploadChunk};
 pub use version::VersionRecord;
 
 /// Highest feature level that this program supports: the newest commands and formats that it can apply.

@@ -15,7 +15,7 @@ pub const NOTICE_DAYS: [u32; 4] = [90, 30, 15, 7];
 
 /// What a licence says. Times in UTC milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claims {
+pub struct LicenseClaims {
     pub subscriber: String,
     pub level: String,
     pub max_nodes: u32,
@@ -31,7 +31,7 @@ pub struct Claims {
 /// The installed licence. A manager verified its signature before it proposed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LicenseRecord {
-    pub claims: Claims,
+    pub claims: LicenseClaims,
     /// The compact JWS as installed, so that every manager can verify it again.
     pub token: String,
     pub installed_by: String,
@@ -40,9 +40,9 @@ pub struct LicenseRecord {
 
 /// What the group has said of its licence, and what its managers found when they verified it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LicenseNotes {
+pub struct LicenseTracking {
     /// The last of [`NOTICE_DAYS`] that was told; `None` while the licence is not expiring.
-    pub told_days: Option<u32>,
+    pub notified_days: Option<u32>,
     pub checks: OrdMap<ManagerId, LicenseCheck>,
 }
 
@@ -67,7 +67,7 @@ pub enum LicenseState {
 
 /// What holds for the cluster at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Limits {
+pub struct LicenseLimits {
     pub level: String,
     pub max_nodes: u32,
     pub features: Vec<String>,
@@ -77,7 +77,7 @@ pub struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LicenseStatus {
     pub state: LicenseState,
-    pub limits: Limits,
+    pub limits: LicenseLimits,
     pub grace_ends_ms: Option<Millis>,
     /// Whole days to expiry, negative after it.
     pub days_left: Option<i64>,
@@ -85,7 +85,7 @@ pub struct LicenseStatus {
     pub notice_days: Option<u32>,
 }
 
-impl Limits {
+impl LicenseLimits {
     pub fn free() -> Self {
         Self {
             level: FREE_LEVEL.into(),
@@ -95,7 +95,7 @@ impl Limits {
     }
 }
 
-impl Claims {
+impl LicenseClaims {
     pub fn grace_ends_ms(&self) -> Millis {
         let days = u64::from(self.grace_days.unwrap_or(DEFAULT_GRACE_DAYS));
         self.expires_ms.saturating_add(days * DAY_MS)
@@ -104,11 +104,11 @@ impl Claims {
 
 impl LicenseStatus {
     /// Reads `claims` at `now`. Before its first day a licence gives nothing.
-    pub fn at(claims: Option<&Claims>, now: Millis) -> Self {
+    pub fn at(claims: Option<&LicenseClaims>, now: Millis) -> Self {
         let Some(claims) = claims else {
             return Self {
                 state: LicenseState::Free,
-                limits: Limits::free(),
+                limits: LicenseLimits::free(),
                 grace_ends_ms: None,
                 days_left: None,
                 notice_days: None,
@@ -119,74 +119,75 @@ impl LicenseStatus {
             LicenseState::Free
         } else if now >= claims.expires_ms {
             LicenseState::Grace
-        } else if notice(claims, now).is_some() {
+        } else if reached_notice_days(claims, now).is_some() {
             LicenseState::Expiring
         } else {
             LicenseState::Valid
         };
         let limits = match state {
-            LicenseState::Free => Limits::free(),
-            _ => Limits {
+            LicenseState::Free => LicenseLimits::free(),
+            _ => LicenseLimits {
                 level: claims.level.clone(),
                 max_nodes: claims.max_nodes,
                 features: claims.features.clone(),
             },
         };
-        let left_ms = claims.expires_ms as i128 - now as i128;
+        let remaining_ms = claims.expires_ms as i128 - now as i128;
         Self {
             state,
             limits,
             grace_ends_ms: Some(grace_ends_ms),
-            days_left: Some(left_ms.div_euclid(DAY_MS as i128) as i64),
-            notice_days: notice(claims, now).filter(|_| state == LicenseState::Expiring),
+            days_left: Some(remaining_ms.div_euclid(DAY_MS as i128) as i64),
+            notice_days: reached_notice_days(claims, now)
+                .filter(|_| state == LicenseState::Expiring),
         }
     }
 
     /// One line with the dates, for people.
-    pub fn text(&self, claims: Option<&Claims>) -> String {
+    pub fn describe(&self, claims: Option<&LicenseClaims>) -> String {
         let free = "licence free: the built-in limits hold";
         let Some(claims) = claims else {
             return free.into();
         };
-        let ends = day(claims.expires_ms);
-        let grace = day(claims.grace_ends_ms());
+        let expiry_date = format_date(claims.expires_ms);
+        let grace_end_date = format_date(claims.grace_ends_ms());
         match self.state {
-            LicenseState::Valid => format!("licence valid: it ends on {ends}"),
+            LicenseState::Valid => format!("licence valid: it ends on {expiry_date}"),
             LicenseState::Expiring => format!(
-                "licence expiring within {} days: it ends on {ends}; in grace until {grace}, then the free limits",
+                "licence expiring within {} days: it ends on {expiry_date}; in grace until {grace_end_date}, then the free limits",
                 self.notice_days.unwrap_or_default()
             ),
             LicenseState::Grace => format!(
-                "licence expired on {ends}: in grace until {grace}, then the free limits; install a newer one"
+                "licence expired on {expiry_date}: in grace until {grace_end_date}, then the free limits; install a newer one"
             ),
-            LicenseState::Free => format!("{free} since {grace}"),
+            LicenseState::Free => format!("{free} since {grace_end_date}"),
         }
     }
 }
 
 /// The smallest number of [`NOTICE_DAYS`] that are left at most.
-fn notice(claims: &Claims, now: Millis) -> Option<u32> {
-    let left_ms = claims.expires_ms.saturating_sub(now);
+fn reached_notice_days(claims: &LicenseClaims, now: Millis) -> Option<u32> {
+    let remaining_ms = claims.expires_ms.saturating_sub(now);
     let reached = NOTICE_DAYS.into_iter().rev();
-    let mut reached = reached.filter(|days| left_ms <= u64::from(*days) * DAY_MS);
+    let mut reached = reached.filter(|days| remaining_ms <= u64::from(*days) * DAY_MS);
     reached.next()
 }
 
 /// `2027-01-31`, in UTC (Howard Hinnant's `civil_from_days`).
-pub fn day(at: Millis) -> String {
-    let days = at / DAY_MS + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 {
-        shifted + 3
+pub fn format_date(time_ms: Millis) -> String {
+    let days = time_ms / DAY_MS + 719_468;
+    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let format_date = day_of_year - (153 * month_from_march + 2) / 5 + 1;
+    let month = if month_from_march < 10 {
+        month_from_march + 3
     } else {
-        shifted - 9
+        month_from_march - 9
     };
     let year = year + era * 400 + u64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}")
+    format!("{year:04}-{month:02}-{format_date:02}")
 }
 
 #[cfg(test)]
@@ -195,8 +196,8 @@ mod tests {
 
     const EXPIRES: Millis = 1_900_000_000_000;
 
-    fn claims() -> Claims {
-        Claims {
+    fn claims() -> LicenseClaims {
+        LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
             max_nodes: 10,
@@ -238,7 +239,7 @@ mod tests {
 
     #[test]
     fn days_are_those_of_the_calendar() {
-        for (at, text) in [
+        for (time_ms, text) in [
             (0, "1970-01-01"),
             (951_782_400_000, "2000-02-29"),
             (951_868_800_000, "2000-03-01"),
@@ -246,7 +247,7 @@ mod tests {
             (1_798_761_600_000, "2027-01-01"),
             (4_107_542_400_000, "2100-03-01"),
         ] {
-            assert_eq!(day(at), text);
+            assert_eq!(format_date(time_ms), text);
         }
     }
 }

@@ -40,5 +40,5 @@ pub struct FormerGroup {
 
 impl FormerGroup {
     /// So many are kept, the newest.
-    pub const MAX: usize = 64;
+    pub const MAX_RECORDS: usize = 64;
 }

@@ -18,12 +18,12 @@ pub enum ManagerChange {
     /// It is reached elsewhere than before.
     Moved,
     /// It was made the leader by an operator.
-    Led,
+    MadeLeader,
 }
 
 /// When the leader acts by itself. Anchors: Consul's and Vault's autopilot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ManagerSettings {
+pub struct AutopilotSettings {
     /// A learner becomes a voter after having been caught up and reachable for so long.
     pub promote_after_ms: u64,
     /// A voter that was silent for so long is removed; `None`: never.
@@ -32,7 +32,7 @@ pub struct ManagerSettings {
     pub min_voters: usize,
 }
 
-impl Default for ManagerSettings {
+impl Default for AutopilotSettings {
     fn default() -> Self {
         Self {
             promote_after_ms: 10_000,
@@ -68,7 +68,7 @@ pub struct GroupObservation {
 
 /// One change of the membership. One is done at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ManagerStep {
+pub enum MembershipStep {
     /// Leaves the joint membership that an earlier leader began.
     FinishJoint,
     Promote(ManagerId),
@@ -83,22 +83,25 @@ pub enum ManagerStep {
 /// The next change, if one is due. Pure: the same observation gives the same step.
 pub fn plan_managers(
     observed: &GroupObservation,
-    settings: &ManagerSettings,
-) -> Option<ManagerStep> {
+    settings: &AutopilotSettings,
+) -> Option<MembershipStep> {
     if observed.joint {
-        return Some(ManagerStep::FinishJoint);
+        return Some(MembershipStep::FinishJoint);
     }
-    moved(observed)
-        .or_else(|| promotion(observed, settings))
-        .or_else(|| removal(observed, settings))
+    address_change(observed)
+        .or_else(|| plan_promotion(observed, settings))
+        .or_else(|| plan_removal(observed, settings))
 }
 
-fn moved(observed: &GroupObservation) -> Option<ManagerStep> {
-    let moved = observed.managers.iter().find(|it| it.moved)?;
-    Some(ManagerStep::Move(moved.id))
+fn address_change(observed: &GroupObservation) -> Option<MembershipStep> {
+    let address_change = observed.managers.iter().find(|it| it.moved)?;
+    Some(MembershipStep::Move(address_change.id))
 }
 
-fn promotion(observed: &GroupObservation, settings: &ManagerSettings) -> Option<ManagerStep> {
+fn plan_promotion(
+    observed: &GroupObservation,
+    settings: &AutopilotSettings,
+) -> Option<MembershipStep> {
     // The predecessor goes first, as in etcd: with both as voters, the loss of one more manager would cost the quorum.
     let awaits_removal = |learner: &ManagerObservation| {
         observed.managers.iter().any(|it| {
@@ -110,55 +113,58 @@ fn promotion(observed: &GroupObservation, settings: &ManagerSettings) -> Option<
     };
     let mut learners = observed.managers.iter();
     let ready = learners.find(|it| is_promotable(it, settings) && !awaits_removal(it))?;
-    Some(ManagerStep::Promote(ready.id))
+    Some(MembershipStep::Promote(ready.id))
 }
 
-fn is_promotable(manager: &ManagerObservation, settings: &ManagerSettings) -> bool {
+fn is_promotable(manager: &ManagerObservation, settings: &AutopilotSettings) -> bool {
     !manager.voter && manager.reachable && manager.stable_ms >= settings.promote_after_ms.max(1)
 }
 
-fn removal(observed: &GroupObservation, settings: &ManagerSettings) -> Option<ManagerStep> {
+fn plan_removal(
+    observed: &GroupObservation,
+    settings: &AutopilotSettings,
+) -> Option<MembershipStep> {
     observed.managers.iter().find_map(|it| {
-        let reason = why_removed(it, observed, settings)?;
-        is_removal_safe(it.id, observed).then_some(ManagerStep::Remove { id: it.id, reason })
+        let reason = removal_reason(it, observed, settings)?;
+        is_removal_safe(it.id, observed).then_some(MembershipStep::Remove { id: it.id, reason })
     })
 }
 
-fn why_removed(
-    it: &ManagerObservation,
+fn removal_reason(
+    manager: &ManagerObservation,
     observed: &GroupObservation,
-    settings: &ManagerSettings,
+    settings: &AutopilotSettings,
 ) -> Option<String> {
-    if it.reachable {
+    if manager.reachable {
         return None;
     }
     // Who answers at an address has proved its id there, so the other one is gone.
     let successor = observed.managers.iter().find(|other| {
-        other.id != it.id
-            && other.raft_address == it.raft_address
+        other.id != manager.id
+            && other.raft_address == manager.raft_address
             && other.reachable
-            && (other.voter || !it.voter || is_promotable(other, settings))
+            && (other.voter || !manager.voter || is_promotable(other, settings))
     });
     if let Some(successor) = successor
-        && it.silent_ms >= REPLACED_AFTER_MS
+        && manager.silent_ms >= REPLACED_AFTER_MS
     {
         return Some(format!(
             "{} runs at its address {}",
-            successor.id, it.raft_address
+            successor.id, manager.raft_address
         ));
     }
     let dead_after_ms = settings.dead_after_ms?;
-    if it.silent_ms < dead_after_ms {
+    if manager.silent_ms < dead_after_ms {
         return None;
     }
     let others = observed
         .managers
         .iter()
-        .filter(|other| other.voter && other.id != it.id);
-    if it.voter && others.count() < settings.min_voters {
+        .filter(|other| other.voter && other.id != manager.id);
+    if manager.voter && others.count() < settings.min_voters {
         return None;
     }
-    Some(format!("silent for {} s", it.silent_ms / 1000))
+    Some(format!("silent for {} s", manager.silent_ms / 1000))
 }
 
 /// Whether the voters that remain have a majority that answers. A learner's removal is always safe.

@@ -2,7 +2,7 @@ use imbl::Vector;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Digest, FleetName, Millis, NodeId, SampleStream};
+use crate::{Digest, FleetName, Millis, NodeId, SampleStreamId};
 
 /// Life cycle of a node. Only the leader moves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -44,20 +44,20 @@ impl GatewayKind {
 
 /// One unit of the licence's node limit, as one node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Seat {
+pub enum SeatStatus {
     Held,
     /// Kept for this id after a clean stop, so that a reboot does not lose it.
     HeldUntil(Millis),
     Free,
 }
 
-impl Seat {
+impl SeatStatus {
     /// Whether it counts against the limit at `now`.
     pub fn is_taken(self, now: Millis) -> bool {
         match self {
-            Seat::Held => true,
-            Seat::HeldUntil(until) => now < until,
-            Seat::Free => false,
+            SeatStatus::Held => true,
+            SeatStatus::HeldUntil(until) => now < until,
+            SeatStatus::Free => false,
         }
     }
 }
@@ -76,7 +76,7 @@ pub struct AppliedVersion {
 
 /// A gateway's refusal of a version, in its own words.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct VersionRefusal {
     pub number: u64,
     pub text: String,
     pub at_ms: Millis,
@@ -84,20 +84,20 @@ pub struct Refusal {
 
 /// What is wrong with a node's ways to the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeNote {
+pub struct GossipBlockage {
     /// Since when gossip does not reach it although it has a session.
     pub gossip_blocked_since_ms: Millis,
 }
 
 /// A node serves or gossips from another address than it did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeMove {
+pub struct NodeAddressChange {
     /// Where it was before.
     pub gateway_address: String,
     pub gossip_address: String,
     pub at_ms: Millis,
     /// How often it came back to where it had been shortly before: two processes that use one id in turn do.
-    pub returns: u32,
+    pub return_count: u32,
 }
 
 /// A node that was removed, for whoever reads its figures.
@@ -126,12 +126,12 @@ pub struct NodeRecord {
     pub state: NodeState,
     pub state_since_ms: Millis,
     pub joined_ms: Millis,
-    pub seat: Seat,
+    pub seat: SeatStatus,
     pub lease_until_ms: Millis,
     pub applied: Option<AppliedVersion>,
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<VersionRefusal>,
     /// Per sample stream the highest sequence in the state; newest stream last, at most [`NodeRecord::MAX_STREAMS`].
-    pub streams: Vector<(SampleStream, u64)>,
+    pub streams: Vector<(SampleStreamId, u64)>,
     /// End of the newest sample.
     pub reported_until_ms: Option<Millis>,
 }
@@ -147,7 +147,7 @@ impl NodeRecord {
     }
 
     /// Its gateway's refusal of this version. What it said of another one is no answer to this.
-    pub fn refusal_of(&self, number: u64) -> Option<&Refusal> {
+    pub fn refusal_of(&self, number: u64) -> Option<&VersionRefusal> {
         self.refusal.as_ref().filter(|it| it.number == number)
     }
 }

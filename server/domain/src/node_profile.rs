@@ -33,7 +33,7 @@ pub struct EjectedHost {
 
 /// Something that a version can need of a node, and that nodes of release 0.1 lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Capability {
+pub enum NodeCapability {
     /// Reads syntax version 4, and translates documents for its KrakenD.
     Syntax4,
     /// Renders a bundle's template with its own environment.
@@ -52,7 +52,7 @@ pub enum Capability {
     Failover,
 }
 
-impl Capability {
+impl NodeCapability {
     pub const ALL: [Self; 8] = [
         Self::Syntax4,
         Self::Templates,

@@ -2,22 +2,22 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    Claims, Digest, Event, FleetName, JoinRole, Millis, NodeId, NodeState, RecordKey, SampleStream,
-    TokenId,
+    ClusterEvent, Digest, FleetName, JoinRole, LicenseClaims, Millis, NodeId, NodeState, RecordKey,
+    SampleStreamId, TokenId,
 };
 
 /// What applying one log entry did.
 #[derive(Clone, Debug)]
-pub struct Outcome {
-    pub result: Result<Applied, Rejected>,
-    pub events: Vec<Event>,
+pub struct ApplyOutcome {
+    pub result: Result<CommandOutput, CommandError>,
+    pub events: Vec<ClusterEvent>,
     /// Records that differ from before, to be written behind.
     pub changed: Vec<RecordKey>,
 }
 
 /// The answer to a command that was carried out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Applied {
+pub enum CommandOutput {
     /// Done; there is nothing more to say.
     Done,
     /// Nothing to do: the state was already so.
@@ -38,13 +38,13 @@ pub enum Applied {
     },
     /// All samples of the stream up to this sequence are in the state.
     StatisticsRecorded {
-        stream: SampleStream,
+        stream: SampleStreamId,
         through_seq: u64,
     },
     /// The first answer to this idempotency key, and the index that gave it.
     Replayed {
         index: u64,
-        result: Box<Result<Applied, Rejected>>,
+        result: Box<Result<CommandOutput, CommandError>>,
     },
     /// An API or join token. Its text derives from the id, so that a retry can give it again.
     TokenCreated {
@@ -53,7 +53,7 @@ pub enum Applied {
     },
     /// Where the licence stood when it was installed.
     LicenseInstalled {
-        claims: Box<Claims>,
+        claims: Box<LicenseClaims>,
         at_ms: Millis,
         seats_used: u32,
     },
@@ -75,7 +75,7 @@ pub enum Applied {
 
 /// An answer that the caller can act on. The state is as before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Rejected {
+pub enum CommandError {
     #[error("the group is already initialised")]
     AlreadyBootstrapped,
     #[error("the group is still initialising; try again in a second")]
@@ -84,12 +84,12 @@ pub enum Rejected {
         "Your current subscription does not allow more nodes running. Please upgrade to add more nodes."
     )]
     NoSeat { max_nodes: u32, seats_used: u32 },
-    #[error("there is no node {}; list them with `krakend-cluster-manager nodes`", .0.krakend())]
+    #[error("there is no node {}; list them with `krakend-cluster-manager nodes`", .0.to_prefixed_string())]
     NoSuchNode(NodeId),
-    #[error("node {} is in use on another machine (another data directory): stop the newer one, remove `node.json` and `node.copy.json` from its data directory, and start it with a join token, so that it enrols under an id of its own", .0.krakend())]
+    #[error("node {} is in use on another machine (another data directory): stop the newer one, remove `node.json` and `node.copy.json` from its data directory, and start it with a join token, so that it enrols under an id of its own", .0.to_prefixed_string())]
     NodeIdInUse(NodeId),
     #[error("the node's state has changed from {expected:?} to {is:?}")]
-    NodeMovedOn { expected: NodeState, is: NodeState },
+    NodeStateChanged { expected: NodeState, is: NodeState },
     #[error(
         "the order (epoch {epoch}, generation {generation}) is older than the one that the node has acknowledged"
     )]
@@ -120,8 +120,8 @@ pub enum Rejected {
     IdempotencyKeyReused { index: u64 },
     #[error("the limit of {limit} {what} is reached; remove some first")]
     TooMany { what: String, limit: u64 },
-    #[error("this join token is for a {}, not for a {}: create one with `krakend-cluster-manager {}`", role_word(*.0), role_word(other_role(*.0)), match .0 { JoinRole::Node => "managers add", JoinRole::Manager => "token create-join" })]
-    JoinTokenForOther(JoinRole),
+    #[error("this join token is for a {}, not for a {}: create one with `krakend-cluster-manager {}`", role_name(*.0), role_name(other_role(*.0)), match .0 { JoinRole::Node => "managers add", JoinRole::Manager => "token create-join" })]
+    JoinTokenWrongRole(JoinRole),
     #[error("group id {0} has been used; a restore or a recovery takes a new one")]
     GroupIdUsed(Uuid),
     #[error("the new epoch must be {least} or higher")]
@@ -133,8 +133,8 @@ pub enum Rejected {
     #[error("part {part} of the document does not match the others: publish it again")]
     MalformedChunk { part: u32 },
     #[error("the upload of the document timed out: publish it again")]
-    NotStaged,
-    #[error("{} holds no seat: it will register again automatically", .0.krakend())]
+    UploadIncomplete,
+    #[error("{} holds no seat: it will register again automatically", .0.to_prefixed_string())]
     NotSeated(NodeId),
     #[error("there is no such gossip key: `krakend-cluster-manager keyring list` shows them")]
     NoSuchGossipKey,
@@ -143,7 +143,7 @@ pub enum Rejected {
     )]
     GossipKeyInUse,
     #[error("some running nodes do not hold the gossip key yet ({total} in all): {}. Try again in a few seconds, or remove a node that is stuck", nodes.join(", "))]
-    GossipKeyAwaited {
+    GossipKeyNotDistributed {
         /// The first of them, by name.
         nodes: Vec<String>,
         total: u32,
@@ -158,7 +158,7 @@ pub enum Rejected {
     },
     #[error("the fleet `default` always exists")]
     DefaultFleet,
-    #[error("{} has a newer lease: the goodbye belongs to an earlier session", .0.krakend())]
+    #[error("{} has a newer lease: the goodbye belongs to an earlier session", .0.to_prefixed_string())]
     LeaseReplaced(NodeId),
     #[error("{by} froze fleet {fleet}{}: wait for `krakend-cluster-manager fleets unfreeze`, or use `--now --reason TEXT` if it cannot wait", if .reason.is_empty() { String::new() } else { format!(" ({})", .reason) })]
     Frozen {
@@ -196,7 +196,7 @@ fn stale_parent(newest: Option<&(u64, Digest)>) -> String {
     }
 }
 
-fn role_word(role: JoinRole) -> &'static str {
+fn role_name(role: JoinRole) -> &'static str {
     match role {
         JoinRole::Node => "node",
         JoinRole::Manager => "manager",

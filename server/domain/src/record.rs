@@ -92,7 +92,7 @@ pub enum RecordKey {
 
 /// A persisted record that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RecordError {
+pub enum RecordDecodeError {
     #[error("record key {key} cannot be read: {reason}")]
     Key { key: String, reason: String },
     #[error("record {key:?} cannot be read: {reason}")]
@@ -108,7 +108,7 @@ pub enum RecordError {
 }
 
 /// Format of the values below. A value is this byte, then postcard.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 impl RecordKey {
     /// Bytes whose order groups records of a kind.
@@ -117,8 +117,8 @@ impl RecordKey {
         postcard::to_stdvec(self).unwrap_or_default()
     }
 
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecordError> {
-        postcard::from_bytes(bytes).map_err(|error| RecordError::Key {
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
+        postcard::from_bytes(bytes).map_err(|error| RecordDecodeError::Key {
             key: bytes.iter().take(64).map(|b| format!("{b:02x}")).collect(),
             reason: error.to_string(),
         })
@@ -126,7 +126,7 @@ impl RecordKey {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut out = vec![FORMAT];
+    let mut out = vec![FORMAT_VERSION];
     // Serialising into memory cannot fail for these types; an empty value would be refused when read.
     if let Ok(bytes) = postcard::to_stdvec(value) {
         out.extend(bytes);
@@ -137,18 +137,20 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 pub(crate) fn decode<'a, T: Deserialize<'a>>(
     key: &RecordKey,
     bytes: &'a [u8],
-) -> Result<T, RecordError> {
+) -> Result<T, RecordDecodeError> {
     match bytes.split_first() {
-        Some((&FORMAT, rest)) => postcard::from_bytes(rest).map_err(|error| RecordError::Value {
-            key: key.clone(),
-            reason: error.to_string(),
-        }),
-        Some((&found, _)) => Err(RecordError::Newer {
+        Some((&FORMAT_VERSION, rest)) => {
+            postcard::from_bytes(rest).map_err(|error| RecordDecodeError::Value {
+                key: key.clone(),
+                reason: error.to_string(),
+            })
+        }
+        Some((&found, _)) => Err(RecordDecodeError::Newer {
             key: key.clone(),
             found,
-            newest: FORMAT,
+            newest: FORMAT_VERSION,
         }),
-        None => Err(RecordError::Value {
+        None => Err(RecordDecodeError::Value {
             key: key.clone(),
             reason: "it is empty".into(),
         }),

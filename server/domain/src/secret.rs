@@ -49,7 +49,7 @@ impl SecretRecord {
     const MAX_FORMER: usize = 8;
 
     /// The record after a change to `id`.
-    pub(crate) fn next(&self, id: SecretId, since_ms: Millis, by: &str) -> Self {
+    pub(crate) fn rotated_to(&self, id: SecretId, since_ms: Millis, by: &str) -> Self {
         let used = self.in_use.iter().chain(&self.former);
         let former = used.copied().filter(|it| *it != id);
         Self {
@@ -71,29 +71,31 @@ pub struct NodeCertificate {
 
 /// What a manager is known to hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SecretHolder {
+pub struct ManagerSecrets {
     pub id: ManagerId,
     pub name: String,
     pub voter: bool,
     /// Newest first; `None` while it has not said.
-    pub holds: Option<Vec<SecretId>>,
+    pub secrets: Option<Vec<SecretId>>,
 }
 
-impl SecretHolder {
+impl ManagerSecrets {
     fn lacks(&self, id: SecretId) -> bool {
-        self.holds.as_ref().is_none_or(|held| !held.contains(&id))
+        self.secrets
+            .as_ref()
+            .is_none_or(|secrets| !secrets.contains(&id))
     }
 }
 
 /// Voters that are not known to hold a secret. While there is one, the group must not begin to use it.
-pub fn voters_without(id: SecretId, managers: &[SecretHolder]) -> Vec<&SecretHolder> {
+pub fn voters_without(id: SecretId, managers: &[ManagerSecrets]) -> Vec<&ManagerSecrets> {
     let voters = managers.iter().filter(|manager| manager.voter);
     voters.filter(|manager| manager.lacks(id)).collect()
 }
 
 /// Who still needs a secret that is not in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dependents {
+pub struct SecretDependents {
     /// Nodes with a certificate of its authority, or with one that nobody knows.
     pub nodes: usize,
     /// Join tokens that pin its authority and can be used.
@@ -104,7 +106,7 @@ pub struct Dependents {
 
 /// What an operator does next about the group's secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SecretStep {
+pub enum SecretRotationStep {
     /// Everybody holds one secret, and it is in use.
     Nothing,
     /// Put the new one into the files of these managers, too.
@@ -112,7 +114,10 @@ pub enum SecretStep {
     /// Everybody holds it: begin to use it.
     Rotate { id: SecretId },
     /// The old one is still needed.
-    Wait { id: SecretId, by: Dependents },
+    Wait {
+        id: SecretId,
+        dependents: SecretDependents,
+    },
     /// Nobody needs the old one: take it out of the files of these managers.
     Remove { id: SecretId, from: Vec<String> },
 }
@@ -122,14 +127,14 @@ pub enum SecretStep {
 pub fn next_secret_step(
     in_use: SecretId,
     newest: SecretId,
-    managers: &[SecretHolder],
-    dependents: impl Fn(SecretId) -> Dependents,
-) -> SecretStep {
+    managers: &[ManagerSecrets],
+    dependents: impl Fn(SecretId) -> SecretDependents,
+) -> SecretRotationStep {
     if newest != in_use {
         let lacking = voters_without(newest, managers);
         return match lacking.is_empty() {
-            true => SecretStep::Rotate { id: newest },
-            false => SecretStep::Add {
+            true => SecretRotationStep::Rotate { id: newest },
+            false => SecretRotationStep::Add {
                 id: newest,
                 to: lacking.iter().map(|it| it.name.clone()).collect(),
             },
@@ -137,25 +142,32 @@ pub fn next_secret_step(
     }
     let lacking: Vec<_> = managers.iter().filter(|it| it.lacks(in_use)).collect();
     if !lacking.is_empty() {
-        return SecretStep::Add {
+        return SecretRotationStep::Add {
             id: in_use,
             to: lacking.iter().map(|it| it.name.clone()).collect(),
         };
     }
-    let held = managers.iter().flat_map(|it| it.holds.iter().flatten());
-    let Some(old) = held.copied().find(|id| *id != in_use) else {
-        return SecretStep::Nothing;
+    let secrets = managers.iter().flat_map(|it| it.secrets.iter().flatten());
+    let Some(old) = secrets.copied().find(|id| *id != in_use) else {
+        return SecretRotationStep::Nothing;
     };
-    let by = dependents(old);
-    if by != Dependents::default() {
-        return SecretStep::Wait { id: old, by };
+    let remaining = dependents(old);
+    if remaining != SecretDependents::default() {
+        return SecretRotationStep::Wait {
+            id: old,
+            dependents: remaining,
+        };
     }
-    let holds = |it: &&SecretHolder| it.holds.as_ref().is_some_and(|held| held.contains(&old));
-    SecretStep::Remove {
+    let has_old = |it: &&ManagerSecrets| {
+        it.secrets
+            .as_ref()
+            .is_some_and(|secrets| secrets.contains(&old))
+    };
+    SecretRotationStep::Remove {
         id: old,
         from: managers
             .iter()
-            .filter(holds)
+            .filter(has_old)
             .map(|it| it.name.clone())
             .collect(),
     }
@@ -163,11 +175,11 @@ pub fn next_secret_step(
 
 /// A certificate's life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CertificateLife {
-    pub life_ms: Millis,
+pub struct CertificateLifetime {
+    pub lifetime_ms: Millis,
 }
 
-impl CertificateLife {
+impl CertificateLifetime {
     /// 30 days.
     pub const DEFAULT_MS: Millis = 30 * 86_400_000;
 
@@ -176,13 +188,13 @@ impl CertificateLife {
     pub const GRACE_MS: Millis = 90 * 86_400_000;
 
     /// Whether a third of its life or less is left: time for the next.
-    pub fn is_due(&self, not_after_ms: Millis, now: Millis) -> bool {
-        now.saturating_add(self.life_ms / 3) >= not_after_ms
+    pub fn is_renewal_due(&self, not_after_ms: Millis, now: Millis) -> bool {
+        now.saturating_add(self.lifetime_ms / 3) >= not_after_ms
     }
 
     /// Whether something has kept it from being renewed: half of the last third is over.
-    pub fn is_late(&self, not_after_ms: Millis, now: Millis) -> bool {
-        now.saturating_add(self.life_ms / 6) >= not_after_ms
+    pub fn is_renewal_overdue(&self, not_after_ms: Millis, now: Millis) -> bool {
+        now.saturating_add(self.lifetime_ms / 6) >= not_after_ms
     }
 
     /// Whether a certificate that ran out may still be exchanged.
@@ -200,38 +212,42 @@ mod tests {
     const OLD: SecretId = SecretId([1; 8]);
     const NEW: SecretId = SecretId([2; 8]);
 
-    fn manager(number: u128, holds: Option<&[SecretId]>) -> SecretHolder {
-        SecretHolder {
+    fn manager(number: u128, secrets: Option<&[SecretId]>) -> ManagerSecrets {
+        ManagerSecrets {
             id: Uuid::from_u128(number),
             name: format!("manager-{number}"),
             voter: true,
-            holds: holds.map(<[_]>::to_vec),
+            secrets: secrets.map(<[_]>::to_vec),
         }
     }
 
-    fn step(in_use: SecretId, newest: SecretId, holds: &[Option<&[SecretId]>]) -> SecretStep {
-        needed(in_use, newest, holds, Dependents::default())
-    }
-
-    fn needed(
+    fn step(
         in_use: SecretId,
         newest: SecretId,
-        holds: &[Option<&[SecretId]>],
-        by: Dependents,
-    ) -> SecretStep {
+        secrets: &[Option<&[SecretId]>],
+    ) -> SecretRotationStep {
+        step_with_dependents(in_use, newest, secrets, SecretDependents::default())
+    }
+
+    fn step_with_dependents(
+        in_use: SecretId,
+        newest: SecretId,
+        secrets: &[Option<&[SecretId]>],
+        dependents: SecretDependents,
+    ) -> SecretRotationStep {
         let managers: Vec<_> = (1u128..)
-            .zip(holds)
+            .zip(secrets)
             .map(|(n, it)| manager(n, *it))
             .collect();
-        next_secret_step(in_use, newest, &managers, |_| by)
+        next_secret_step(in_use, newest, &managers, |_| dependents)
     }
 
     #[test]
     fn a_rotation_goes_from_step_to_step() {
         let (old, both): (&[_], &[_]) = (&[OLD], &[NEW, OLD]);
         let only_new: &[_] = &[NEW];
-        assert_eq!(step(OLD, OLD, &[Some(old); 2]), SecretStep::Nothing);
-        let add = |id, to: &[&str]| SecretStep::Add {
+        assert_eq!(step(OLD, OLD, &[Some(old); 2]), SecretRotationStep::Nothing);
+        let add = |id, to: &[&str]| SecretRotationStep::Add {
             id,
             to: to.iter().map(|it| (*it).into()).collect(),
         };
@@ -245,29 +261,38 @@ mod tests {
         );
         assert_eq!(
             step(OLD, NEW, &[Some(both); 2]),
-            SecretStep::Rotate { id: NEW }
+            SecretRotationStep::Rotate { id: NEW }
         );
-        let by = Dependents {
+        let dependents = SecretDependents {
             nodes: 1,
             join_tokens: 0,
             gossip_keys: 0,
         };
-        let wait = SecretStep::Wait { id: OLD, by };
-        assert_eq!(needed(NEW, NEW, &[Some(both); 2], by), wait);
-        let remove = SecretStep::Remove {
+        let wait = SecretRotationStep::Wait {
+            id: OLD,
+            dependents,
+        };
+        assert_eq!(
+            step_with_dependents(NEW, NEW, &[Some(both); 2], dependents),
+            wait
+        );
+        let remove = SecretRotationStep::Remove {
             id: OLD,
             from: vec!["manager-2".into()],
         };
         assert_eq!(step(NEW, NEW, &[Some(only_new), Some(both)]), remove);
-        assert_eq!(step(NEW, NEW, &[Some(only_new); 2]), SecretStep::Nothing);
+        assert_eq!(
+            step(NEW, NEW, &[Some(only_new); 2]),
+            SecretRotationStep::Nothing
+        );
     }
 
     #[test]
-    fn who_came_back_without_the_secret_in_use_is_named_before_the_old_one_goes() {
+    fn a_manager_without_the_secret_in_use_must_add_it_before_the_old_one_is_removed() {
         let (old, both): (&[_], &[_]) = (&[OLD], &[NEW, OLD]);
         let step = step(NEW, NEW, &[Some(both), Some(old)]);
         let to = vec!["manager-2".into()];
-        assert_eq!(step, SecretStep::Add { id: NEW, to });
+        assert_eq!(step, SecretRotationStep::Add { id: NEW, to });
     }
 
     #[test]
@@ -281,16 +306,20 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_in_its_last_third_and_for_a_while_after_its_end() {
-        let life = CertificateLife { life_ms: 30 };
-        assert!(!life.is_due(100, 89) && life.is_due(100, 90) && life.is_due(100, 300));
-        assert!(!life.is_late(100, 94) && life.is_late(100, 95));
-        let end = 1_000 + CertificateLife::GRACE_MS;
-        assert!(CertificateLife::may_renew(1_000, end - 1));
-        assert!(!CertificateLife::may_renew(1_000, end));
+        let lifetime = CertificateLifetime { lifetime_ms: 30 };
+        assert!(
+            !lifetime.is_renewal_due(100, 89)
+                && lifetime.is_renewal_due(100, 90)
+                && lifetime.is_renewal_due(100, 300)
+        );
+        assert!(!lifetime.is_renewal_overdue(100, 94) && lifetime.is_renewal_overdue(100, 95));
+        let end = 1_000 + CertificateLifetime::GRACE_MS;
+        assert!(CertificateLifetime::may_renew(1_000, end - 1));
+        assert!(!CertificateLifetime::may_renew(1_000, end));
     }
 
     #[test]
-    fn a_name_is_read_as_it_is_written() {
+    fn a_secret_id_round_trips_through_text() {
         let id = SecretId([0, 1, 2, 3, 250, 251, 252, 253]);
         assert_eq!(id.to_string(), "00010203fafbfcfd");
         assert_eq!(id.to_string().parse(), Ok(id));

@@ -3,15 +3,15 @@ use sketches_ddsketch::{Config, DDSketch};
 
 /// Latencies in milliseconds that can be merged over nodes and windows (DDSketch, arXiv:1908.10693): quantiles within 1 %.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Sketch(DDSketch);
+pub struct LatencySketch(DDSketch);
 
 /// A sketch that is kept and seldom looked at: its bytes, which are an eighth of its bins. Stored and sent it is the same.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(from = "Sketch", into = "Sketch")]
-pub struct FlatSketch(Box<[u8]>);
+#[serde(from = "LatencySketch", into = "LatencySketch")]
+pub struct EncodedSketch(Box<[u8]>);
 
-impl From<Sketch> for FlatSketch {
-    fn from(sketch: Sketch) -> Self {
+impl From<LatencySketch> for EncodedSketch {
+    fn from(sketch: LatencySketch) -> Self {
         // Serialising into memory cannot fail for this type.
         let bytes = postcard::to_stdvec(&sketch).unwrap_or_default();
         // Copied: the vector has grown, and would keep the room for that.
@@ -19,43 +19,43 @@ impl From<Sketch> for FlatSketch {
     }
 }
 
-impl From<FlatSketch> for Sketch {
-    fn from(flat: FlatSketch) -> Self {
-        flat.sketch()
+impl From<EncodedSketch> for LatencySketch {
+    fn from(encoded: EncodedSketch) -> Self {
+        encoded.decode()
     }
 }
 
-impl FlatSketch {
-    pub fn sketch(&self) -> Sketch {
+impl EncodedSketch {
+    pub fn decode(&self) -> LatencySketch {
         postcard::from_bytes(&self.0).unwrap_or_default()
     }
 }
 
-impl std::fmt::Debug for Sketch {
+impl std::fmt::Debug for LatencySketch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Sketch({} values)", self.0.count())
     }
 }
 
-impl Default for Sketch {
+impl Default for LatencySketch {
     fn default() -> Self {
         Self(DDSketch::new(Config::defaults()))
     }
 }
 
-impl From<DDSketch> for Sketch {
+impl From<DDSketch> for LatencySketch {
     fn from(inner: DDSketch) -> Self {
         Self(inner)
     }
 }
 
-impl Sketch {
+impl LatencySketch {
     pub fn add(&mut self, milliseconds: f64) {
         self.0.add(milliseconds);
     }
 
     /// Adds the other's values. A sketch of another resolution (a newer node's) is left out: its counters still count.
-    pub fn merge(&mut self, other: &Sketch) {
+    pub fn merge(&mut self, other: &LatencySketch) {
         let _ = self.0.merge(&other.0);
     }
 
@@ -74,14 +74,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flat_sketch_is_stored_as_the_sketch_is_and_takes_less() {
-        let mut sketch = Sketch::default();
+    fn an_encoded_sketch_serialises_identically_and_uses_less_memory() {
+        let mut sketch = LatencySketch::default();
         (1..50).for_each(|ms| sketch.add(f64::from(ms)));
         let stored = postcard::to_stdvec(&sketch).expect("written");
-        let flat = FlatSketch::from(sketch);
-        assert_eq!(postcard::to_stdvec(&flat), Ok(stored.clone()));
-        let read: FlatSketch = postcard::from_bytes(&stored).expect("read");
-        assert_eq!(read.sketch().count(), 49);
-        assert!(read.0.len() < 500, "{}", read.0.len());
+        let encoded = EncodedSketch::from(sketch);
+        assert_eq!(postcard::to_stdvec(&encoded), Ok(stored.clone()));
+        let decoded: EncodedSketch = postcard::from_bytes(&stored).expect("read");
+        assert_eq!(decoded.decode().count(), 49);
+        assert!(decoded.0.len() < 500, "{}", decoded.0.len());
     }
 }

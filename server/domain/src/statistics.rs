@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{FlatSketch, FleetName, Millis, NodeId, Sketch};
+use crate::{EncodedSketch, FleetName, LatencySketch, Millis, NodeId};
 
 /// Length of a window.
 pub const WINDOW_MS: u64 = 60_000;
@@ -11,11 +11,11 @@ const MAX_SERIES_PER_WINDOW: usize = 2_000;
 
 /// One run of the node program: sequences count from 1 within it, so a node that lost its memory doubles nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct SampleStream(pub Uuid);
+pub struct SampleStreamId(pub Uuid);
 
 /// What a node counted between two instants of its clock, never across a window's edge.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Sample {
+pub struct StatisticsSample {
     /// From 1, without holes, within its stream.
     pub seq: u64,
     pub start_ms: Millis,
@@ -38,7 +38,7 @@ pub struct EndpointSample {
     pub method: String,
     /// Requests by status code, and bytes beside them, see [`EndpointSample::BYTES_SENT`].
     pub status: Vec<(u16, u64)>,
-    pub latency: Sketch,
+    pub latency: LatencySketch,
 }
 
 impl EndpointSample {
@@ -60,7 +60,7 @@ pub struct BackendSample {
     pub calls: u64,
     pub errors: u64,
     pub timeouts: u64,
-    pub latency: Sketch,
+    pub latency: LatencySketch,
 }
 
 /// Key of a node's window.
@@ -74,11 +74,11 @@ pub struct WindowKey {
 
 /// What one node did in one window, as groups that form store it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct NodeWindow {
+pub struct LegacyNodeWindow {
     /// By endpoint and method.
-    pub endpoints: BTreeMap<(String, String), EndpointCell>,
+    pub endpoints: BTreeMap<(String, String), EndpointTotals>,
     /// By host and URL pattern.
-    pub backends: BTreeMap<(String, String), BackendCell>,
+    pub backends: BTreeMap<(String, String), BackendTotals>,
     /// Time that samples cover.
     pub covered_ms: u64,
     pub restarts: u32,
@@ -86,43 +86,43 @@ pub struct NodeWindow {
 
 /// Sums of one endpoint.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct EndpointCell {
+pub struct EndpointTotals {
     pub status: BTreeMap<u16, u64>,
-    pub latency: Sketch,
+    pub latency: LatencySketch,
 }
 
 /// Sums of one backend.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct BackendCell {
+pub struct BackendTotals {
     pub calls: u64,
     pub errors: u64,
     pub timeouts: u64,
-    pub latency: Sketch,
+    pub latency: LatencySketch,
 }
 
 /// The newest samples of a node in short, for live figures.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RecentSample {
+pub struct SampleSummary {
     pub start_ms: Millis,
     pub end_ms: Millis,
     pub requests: u64,
     /// Answers of 500 and above.
     pub errors: u64,
-    pub latency: FlatSketch,
+    pub latency: EncodedSketch,
     pub memory_bytes: u64,
     pub cpu_ms: u64,
     pub connections: u64,
 }
 
-impl Sample {
+impl StatisticsSample {
     /// Start of the window that the sample belongs to.
     pub fn window_start_ms(&self) -> Millis {
         self.start_ms - self.start_ms % WINDOW_MS
     }
 
     /// The sample in short.
-    pub fn summary(&self) -> RecentSample {
-        let mut latency = Sketch::default();
+    pub fn summary(&self) -> SampleSummary {
+        let mut latency = LatencySketch::default();
         let (mut requests, mut errors) = (0, 0);
         for endpoint in &self.endpoints {
             latency.merge(&endpoint.latency);
@@ -133,7 +133,7 @@ impl Sample {
                 }
             }
         }
-        RecentSample {
+        SampleSummary {
             start_ms: self.start_ms,
             end_ms: self.end_ms,
             requests,
@@ -146,31 +146,34 @@ impl Sample {
     }
 }
 
-impl NodeWindow {
+impl LegacyNodeWindow {
     /// Adds a sample. Series beyond the bound are summed as `(other)`, so that the totals stay true.
-    pub fn add(&mut self, sample: &Sample) {
+    pub fn add(&mut self, sample: &StatisticsSample) {
         for endpoint in &sample.endpoints {
             let key = (endpoint.endpoint.clone(), endpoint.method.clone());
-            let cell = bounded(&mut self.endpoints, key);
+            let totals = entry_or_other(&mut self.endpoints, key);
             for (code, count) in &endpoint.status {
-                *cell.status.entry(*code).or_default() += count;
+                *totals.status.entry(*code).or_default() += count;
             }
-            cell.latency.merge(&endpoint.latency);
+            totals.latency.merge(&endpoint.latency);
         }
         for backend in &sample.backends {
             let key = (backend.host.clone(), backend.url_pattern.clone());
-            let cell = bounded(&mut self.backends, key);
-            cell.calls += backend.calls;
-            cell.errors += backend.errors;
-            cell.timeouts += backend.timeouts;
-            cell.latency.merge(&backend.latency);
+            let totals = entry_or_other(&mut self.backends, key);
+            totals.calls += backend.calls;
+            totals.errors += backend.errors;
+            totals.timeouts += backend.timeouts;
+            totals.latency.merge(&backend.latency);
         }
         self.covered_ms += sample.end_ms.saturating_sub(sample.start_ms);
         self.restarts += sample.restarts;
     }
 }
 
-fn bounded<V: Default>(map: &mut BTreeMap<(String, String), V>, key: (String, String)) -> &mut V {
+fn entry_or_other<V: Default>(
+    map: &mut BTreeMap<(String, String), V>,
+    key: (String, String),
+) -> &mut V {
     let key = if map.len() < MAX_SERIES_PER_WINDOW || map.contains_key(&key) {
         key
     } else {

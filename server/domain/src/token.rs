@@ -4,7 +4,7 @@ use crate::{Digest, FleetName, Millis, TokenId};
 
 /// What the bearer of a token may do; each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Role {
+pub enum TokenRole {
     Viewer,
     Operator,
     Admin,
@@ -15,7 +15,7 @@ pub enum Role {
 pub struct TokenRecord {
     pub id: TokenId,
     pub name: String,
-    pub role: Role,
+    pub role: TokenRole,
     pub sha256: Digest,
     pub created_by: String,
     /// `None`: until revoked.

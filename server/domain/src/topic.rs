@@ -5,7 +5,7 @@ use crate::RecordKey;
 
 /// What a reader can wait for. Append at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Topic {
+pub enum WatchTopic {
     Managers,
     /// What is shown of nodes; not the bookkeeping of their statistics.
     Nodes,
@@ -19,7 +19,7 @@ pub enum Topic {
     Audit,
 }
 
-impl Topic {
+impl WatchTopic {
     pub const ALL: [Self; 10] = [
         Self::Managers,
         Self::Nodes,
@@ -34,7 +34,7 @@ impl Topic {
     ];
 
     /// The topic that a record belongs to; `None` for bookkeeping that nobody reads.
-    pub(crate) fn of(key: &RecordKey) -> Option<Self> {
+    pub(crate) fn for_record(key: &RecordKey) -> Option<Self> {
         match key {
             RecordKey::Manager(_) | RecordKey::Secret | RecordKey::Keyring => Some(Self::Managers),
             RecordKey::Node(_)
@@ -88,27 +88,27 @@ impl Topic {
 
 /// Where each topic changed last, and which events are gone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changes {
+pub struct TopicChanges {
     /// Log index of each topic's last change.
-    pub(crate) modified: OrdMap<Topic, u64>,
+    pub(crate) modified: OrdMap<WatchTopic, u64>,
     /// Events up to this log index may be gone, always all of an index together.
-    pub(crate) forgotten_through: u64,
+    pub(crate) events_pruned_through: u64,
 }
 
 /// A set of topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Topics(u16);
+pub(crate) struct TopicSet(u16);
 
-impl Topics {
-    pub(crate) fn insert(&mut self, topic: Topic) {
+impl TopicSet {
+    pub(crate) fn insert(&mut self, topic: WatchTopic) {
         self.0 |= 1 << topic as u16;
     }
 
-    pub(crate) fn contains(self, topic: Topic) -> bool {
+    pub(crate) fn contains(self, topic: WatchTopic) -> bool {
         self.0 & (1 << topic as u16) != 0
     }
 
-    pub(crate) fn retain(&mut self, topic: Topic) {
+    pub(crate) fn retain(&mut self, topic: WatchTopic) {
         self.0 &= 1 << topic as u16;
     }
 }

@@ -64,11 +64,12 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
         let path = root().join(folder).join("Cargo.toml");
         let text = fs::read_to_string(&path).expect("a manifest");
         let mut names = Vec::new();
-        let mut inside = false;
+        let mut in_dependencies = false;
         for line in text.lines() {
             if line.starts_with('[') {
-                inside = line.contains("dependencies]") && !line.contains("dev-dependencies");
-            } else if inside {
+                in_dependencies =
+                    line.contains("dependencies]") && !line.contains("dev-dependencies");
+            } else if in_dependencies {
                 let name = line.split(['.', ' ', '=']).next().unwrap_or_default();
                 names.push(name.to_owned());
             }
@@ -79,8 +80,8 @@ fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
 }
 
 #[test]
-fn a_crate_depends_on_lower_floors_only() {
-    let floors = BTreeMap::from([
+fn a_crate_depends_on_lower_layers_only() {
+    let layers = BTreeMap::from([
         ("krakend-domain", 0),
         ("krakend-api", 0),
         ("krakend-log", 0),
@@ -99,7 +100,7 @@ fn a_crate_depends_on_lower_floors_only() {
         ("krakend-node", 2),
         ("krakend-cluster-manager", 3),
     ]);
-    let own = BTreeMap::from([
+    let layer_by_folder = BTreeMap::from([
         ("server/domain", 0),
         ("server/api", 0),
         ("server/log", 0),
@@ -121,12 +122,12 @@ fn a_crate_depends_on_lower_floors_only() {
         ("server/judge-bench", 3),
     ]);
     for (folder, names) in dependencies() {
-        let Some(floor) = own.get(folder) else {
+        let Some(layer) = layer_by_folder.get(folder) else {
             continue;
         };
         for name in names {
-            if let Some(other) = floors.get(name.as_str()) {
-                assert!(other < floor, "{folder} (floor {floor}) depends on {name}");
+            if let Some(other) = layers.get(name.as_str()) {
+                assert!(other < layer, "{folder} (floor {layer}) depends on {name}");
             }
         }
     }
@@ -135,26 +136,32 @@ fn a_crate_depends_on_lower_floors_only() {
 #[test]
 fn dashboard_and_command_line_see_the_api_only_and_the_black_box_sees_nothing() {
     let all = dependencies();
-    let ours = |folder: &str| -> Vec<String> {
+    let internal_dependencies = |folder: &str| -> Vec<String> {
         let mut names = all[folder].clone();
         names.retain(|name| name.starts_with("krakend-"));
         names.sort();
         names.dedup();
         names
     };
-    assert_eq!(ours("web"), ["krakend-api"]);
-    assert_eq!(ours("jepsen-like-tests"), ["krakend-test-ports"]);
-    assert!(ours("server/test-ports").is_empty());
-    assert!(ours("web/build").is_empty());
-    assert_eq!(ours("deploy/xtask"), ["krakend-web-build"]);
+    assert_eq!(internal_dependencies("web"), ["krakend-api"]);
+    assert_eq!(
+        internal_dependencies("jepsen-like-tests"),
+        ["krakend-test-ports"]
+    );
+    assert!(internal_dependencies("server/test-ports").is_empty());
+    assert!(internal_dependencies("web/build").is_empty());
+    assert_eq!(internal_dependencies("deploy/xtask"), ["krakend-web-build"]);
     let helpers = [
         "api", "bundle", "connect", "document", "log", "redact", "settings",
     ];
     assert_eq!(
-        ours("server/cli"),
+        internal_dependencies("server/cli"),
         helpers.map(|it| format!("krakend-{it}"))
     );
-    assert_eq!(ours("server/connect"), ["krakend-settings"]);
+    assert_eq!(
+        internal_dependencies("server/connect"),
+        ["krakend-settings"]
+    );
 }
 
 #[test]
@@ -165,21 +172,27 @@ fn gossip_storage_and_gateway_know_nothing_of_the_cluster() {
         let mut names = all[folder]
             .iter()
             .filter(|name| !helpers.contains(&name.as_str()));
-        let ours = names.any(|name| name.starts_with("krakend-"));
-        assert!(!ours, "{folder} depends on one of our crates");
+        let has_internal_dependency = names.any(|name| name.starts_with("krakend-"));
+        assert!(
+            !has_internal_dependency,
+            "{folder} depends on one of our crates"
+        );
     }
 }
 
 #[test]
-fn engines_are_named_in_one_place_each() {
+fn each_raft_or_storage_engine_is_a_dependency_of_one_crate_only() {
     for (folder, names) in dependencies() {
         for (engine, owner) in [
             ("openraft", "server/raft"),
             ("sled", "server/storage"),
             ("raft-log", "server/storage"),
         ] {
-            let named = names.iter().any(|name| name == engine);
-            assert!(!named || folder == owner, "{folder} depends on {engine}");
+            let is_dependency = names.iter().any(|name| name == engine);
+            assert!(
+                !is_dependency || folder == owner,
+                "{folder} depends on {engine}"
+            );
         }
     }
 }
@@ -201,10 +214,10 @@ fn the_domain_reads_no_clock_no_randomness_and_does_no_io() {
             .lines()
             .filter(|line| !line.trim_start().starts_with("//"));
         for line in code {
-            for word in forbidden {
+            for pattern in forbidden {
                 assert!(
-                    !line.contains(word),
-                    "{} names {word}: {line}",
+                    !line.contains(pattern),
+                    "{} names {pattern}: {line}",
                     path.display()
                 );
             }
@@ -223,21 +236,21 @@ fn no_source_file_is_longer_than_500_lines() {
 }
 
 /// The first segment of each path that follows `root`, as in `crate::a::b` or `crate::{a::{b, c}, d}`.
-fn named_below<'a>(root: &str, code: &'a str) -> Vec<&'a str> {
-    let word = |text: &'a str| {
+fn first_segments_after<'a>(root: &str, code: &'a str) -> Vec<&'a str> {
+    let identifier = |text: &'a str| {
         text.trim_start()
             .split(|c: char| !c.is_alphanumeric() && c != '_')
             .next()
     };
     let mut names = Vec::new();
     for rest in code.split(root).skip(1) {
-        names.extend(word(rest));
+        names.extend(identifier(rest));
         let mut depth = 0;
-        for (at, sign) in rest.char_indices() {
-            depth += i32::from(sign == '{') - i32::from(sign == '}');
-            match (depth, sign) {
+        for (offset, character) in rest.char_indices() {
+            depth += i32::from(character == '{') - i32::from(character == '}');
+            match (depth, character) {
                 (0, _) => break,
-                (1, '{' | ',') => names.extend(word(&rest[at + 1..])),
+                (1, '{' | ',') => names.extend(identifier(&rest[offset + 1..])),
                 _ => {}
             }
         }
@@ -246,7 +259,7 @@ fn named_below<'a>(root: &str, code: &'a str) -> Vec<&'a str> {
 }
 
 #[test]
-fn the_managers_modules_import_each_other_in_no_circle() {
+fn the_managers_modules_have_no_import_cycle() {
     let src = root().join("server/manager/src");
     let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
     for (path, text) in sources("server/manager/src") {
@@ -261,8 +274,8 @@ fn the_managers_modules_import_each_other_in_no_circle() {
             continue;
         }
         let code = text.split("mod tests {").next().unwrap_or_default();
-        let mut names = named_below("crate::", code);
-        names.extend(named_below(&"super::".repeat(parts.len()), code));
+        let mut names = first_segments_after("crate::", code);
+        names.extend(first_segments_after(&"super::".repeat(parts.len()), code));
         let others = names.into_iter().filter(|name| *name != parts[0]);
         imports
             .entry(parts[0].to_string())
@@ -272,11 +285,14 @@ fn the_managers_modules_import_each_other_in_no_circle() {
     assert!(imports["app"].contains("http") && imports["http"].contains("nodes"));
     // Takes away whatever imports nothing that is left.
     while !imports.is_empty() {
-        let left: BTreeSet<_> = imports.keys().cloned().collect();
+        let remaining: BTreeSet<_> = imports.keys().cloned().collect();
         imports.retain(|_, names| {
-            names.retain(|name| left.contains(name));
+            names.retain(|name| remaining.contains(name));
             !names.is_empty()
         });
-        assert!(imports.len() < left.len(), "a circle is among {imports:#?}");
+        assert!(
+            imports.len() < remaining.len(),
+            "a circle is among {imports:#?}"
+        );
     }
 }

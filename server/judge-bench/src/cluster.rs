@@ -5,44 +5,45 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use krakend_domain::{
-    Claims, ClusterState, Command, Digest, EndpointImpact, Evidence, FEATURE_LEVEL, FleetName,
-    History, How, Impact, Judgement, LicenseRecord, LiveSample, LiveSeries, LogEntry, Millis,
-    NodeId, NodeProfile, NodeRegistration, NodeState, Publication, ReportedSample, Role, Rollout,
-    Sample, SampleStream, Seen, TokenRecord, next_step,
+    ChangeImpact, ClusterState, Command, Digest, EndpointImpact, FEATURE_LEVEL, FleetName,
+    LicenseClaims, LicenseRecord, LiveSample, LiveSeries, LogEntry, Millis, NodeId, NodeProfile,
+    NodeRegistration, NodeState, Observations, ReportedSample, Rollout, RolloutEvidence,
+    RolloutJudgement, RolloutOptions, SampleStreamId, StatisticsSample, TokenRecord, TokenRole,
+    TrafficHistory, VersionPublication, next_step,
 };
 use uuid::Uuid;
 
-use crate::random::Random;
-use crate::scenario::{FaultKind, Scenario};
+use crate::random::SeededRng;
+use crate::scenario::{FaultKind, RolloutScenario};
 
 const START_MS: Millis = 1_800_000_000_000;
 
 /// One fleet in a group of one manager.
-pub struct Cluster<'s> {
-    scenario: &'s Scenario,
+pub struct SimulatedCluster<'s> {
+    scenario: &'s RolloutScenario,
     pub state: ClusterState,
     pub now: Millis,
     fleet: FleetName,
     index: u64,
     live: LiveSeries,
-    impact: Impact,
-    history: History,
-    evidence: Option<Evidence>,
-    judgement: Option<Judgement>,
+    impact: ChangeImpact,
+    history: TrafficHistory,
+    evidence: Option<RolloutEvidence>,
+    judgement: Option<RolloutJudgement>,
 }
 
-impl<'s> Cluster<'s> {
+impl<'s> SimulatedCluster<'s> {
     /// With the scenario's policy, a first version and no nodes.
-    pub fn new(scenario: &'s Scenario) -> Self {
+    pub fn new(scenario: &'s RolloutScenario) -> Self {
         let mut cluster = Self {
             scenario,
             state: ClusterState::default(),
             now: START_MS,
             fleet: FleetName::default_fleet(),
             index: 0,
-            live: LiveSeries::begun(START_MS, u64::MAX),
+            live: LiveSeries::new(START_MS, u64::MAX),
             impact: impact(scenario),
-            history: History::default(),
+            history: TrafficHistory::default(),
             evidence: None,
             judgement: None,
         };
@@ -68,7 +69,7 @@ impl<'s> Cluster<'s> {
 
     pub fn publish(&mut self, content: u8) {
         self.apply(Command::PublishWith {
-            publication: Publication {
+            publication: VersionPublication {
                 fleet: self.fleet.clone(),
                 parent: self.state.newest_version(&self.fleet).map(|it| it.digest),
                 digest: Digest([content; 32]),
@@ -78,7 +79,7 @@ impl<'s> Cluster<'s> {
                 message: String::new(),
             },
             upload: None,
-            how: Box::new(How::default()),
+            options: Box::new(RolloutOptions::default()),
             files: None,
         });
     }
@@ -151,11 +152,11 @@ impl<'s> Cluster<'s> {
     }
 
     /// As from a real node, a sample names no generation if the node switched during it.
-    pub fn report(&mut self, node_id: NodeId, stream: SampleStream, sample: Sample) {
+    pub fn report(&mut self, node_id: NodeId, stream: SampleStreamId, sample: StatisticsSample) {
         let applied = self.state.node(node_id).and_then(|it| it.applied.as_ref());
-        let whole = applied.filter(|it| it.at_ms < sample.start_ms);
-        let generation = Some(whole.map_or(0, |it| it.generation));
-        let live = [LiveSample::of(&sample)];
+        let applied_before = applied.filter(|it| it.at_ms < sample.start_ms);
+        let generation = Some(applied_before.map_or(0, |it| it.generation));
+        let live = [LiveSample::from_sample(&sample)];
         self.live
             .add(self.now, &self.fleet, (node_id, stream), &live);
         if let Some(evidence) = &mut self.evidence {
@@ -179,14 +180,14 @@ impl<'s> Cluster<'s> {
         let Some(rollout) = self.rollout().cloned() else {
             return false;
         };
-        let is_stale = |it: &mut Evidence| !rollout.is_judged() || !it.is_for(&rollout);
+        let is_stale = |it: &mut RolloutEvidence| !rollout.is_judged() || !it.is_for(&rollout);
         if self.evidence.take_if(is_stale).is_some() {
             self.judgement = None;
         }
         if rollout.is_judged() {
-            let begin = || Evidence::begin(&self.state, &rollout, START_MS);
+            let begin = || RolloutEvidence::new(&self.state, &rollout, START_MS);
             let evidence = self.evidence.get_or_insert_with(begin);
-            evidence.admit(&self.state, &rollout, self.now);
+            evidence.track_new_nodes(&self.state, &rollout, self.now);
             if evidence.advance(&self.state, self.now) {
                 let live = self.live.steps_of(&self.fleet);
                 self.history.update(&self.state, &rollout, Some(&live));
@@ -194,14 +195,14 @@ impl<'s> Cluster<'s> {
                 self.judgement = Some(judgement);
             }
         }
-        let seen = Seen {
+        let observed = Observations {
             prepared: &rollout.members().map(|it| (it.id, None)).collect(),
             judgement: self.judgement.as_ref(),
             checks: &BTreeMap::new(),
             leading_since_ms: START_MS,
             grace_ms: krakend_domain::LifeCycleSettings::default().grace_ms,
         };
-        let Some(step) = next_step(&rollout, &self.state, &seen, self.now) else {
+        let Some(step) = next_step(&rollout, &self.state, &observed, self.now) else {
             return false;
         };
         self.apply(Command::AdvanceRollout {
@@ -215,36 +216,37 @@ impl<'s> Cluster<'s> {
 }
 
 /// The impact that a manager would derive from the documents. Half of the harmless changes touch an endpoint's backends, half its validator.
-fn impact(scenario: &Scenario) -> Impact {
-    let mut random = Random::new(scenario.seed, 4);
+fn impact(scenario: &RolloutScenario) -> ChangeImpact {
+    let mut random = SeededRng::new(scenario.seed, 4);
     let endpoints = scenario.endpoints.iter().enumerate();
     let impacts = endpoints.map(|(index, endpoint)| {
         let fault = (scenario.fault).filter(|it| it.endpoint.is_none_or(|it| it == index));
-        let is_opened = fault.map(|it| it.kind == FaultKind::LostValidator);
+        let loses_validator = fault.map(|it| it.kind == FaultKind::LostValidator);
         let impact = EndpointImpact {
             is_changed: endpoint.is_changed,
-            access_changed: endpoint.is_changed && (random.chance(0.5) || is_opened == Some(true)),
+            access_changed: endpoint.is_changed
+                && (random.chance(0.5) || loses_validator == Some(true)),
             backends_changed: endpoint.is_changed
-                && (random.chance(0.5) || is_opened == Some(false)),
+                && (random.chance(0.5) || loses_validator == Some(false)),
             has_cache: endpoint.cache.is_some(),
             backends: vec![endpoint.path.clone()],
             ..EndpointImpact::default()
         };
         ((endpoint.path.clone(), "GET".into()), impact)
     });
-    Impact(impacts.collect())
+    ChangeImpact(impacts.collect())
 }
 
 fn bootstrap() -> [Command; 3] {
     let first_token = TokenRecord {
         id: Uuid::from_u128(1),
         name: "admin".into(),
-        role: Role::Admin,
+        role: TokenRole::Admin,
         sha256: Digest::default(),
         created_by: "bootstrap".into(),
         expires_ms: None,
     };
-    let claims = Claims {
+    let claims = LicenseClaims {
         subscriber: "Bench".into(),
         level: "business".into(),
         max_nodes: 10_000,

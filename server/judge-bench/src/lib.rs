@@ -8,13 +8,13 @@ mod scenario;
 mod simulation;
 mod traffic;
 
-pub use report::Report;
-use scenario::Scenario;
-use simulation::{Outcome, simulate};
+pub use report::JudgeBenchReport;
+use scenario::RolloutScenario;
+use simulation::{ScenarioOutcome, simulate};
 
 /// Which rollouts to run.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct Options {
+pub struct JudgeBenchOptions {
     /// The first seed. The judge is tuned on seeds below the default, and reported on the others
     #[arg(long, default_value_t = 6_000_000)]
     pub seed: u64,
@@ -27,19 +27,19 @@ pub struct Options {
 }
 
 /// Runs harmless and bad versions side by side.
-pub fn measure(options: Options) -> Report {
+pub fn measure(options: JudgeBenchOptions) -> JudgeBenchReport {
     std::thread::scope(|scope| {
         let harmless = scope.spawn(|| run(options, false));
         let bad = run(options, true);
         let harmless = harmless.join();
         let harmless = harmless.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Report::new(options.seed, &harmless, &bad)
+        JudgeBenchReport::new(options.seed, &harmless, &bad)
     })
 }
 
 /// Bad versions are drawn until enough of them are severe.
-fn run(options: Options, is_bad: bool) -> Vec<(Scenario, Outcome)> {
-    let scenarios = (options.seed..).map(|seed| Scenario::draw(seed, is_bad));
+fn run(options: JudgeBenchOptions, is_bad: bool) -> Vec<(RolloutScenario, ScenarioOutcome)> {
+    let scenarios = (options.seed..).map(|seed| RolloutScenario::draw(seed, is_bad));
     let (mut results, mut counted) = (Vec::new(), 0);
     for scenario in scenarios.filter(|it| it.nodes.len() <= options.max_nodes) {
         if counted == options.rollouts {

@@ -3,20 +3,20 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use krakend_judge_bench::{Options, measure};
+use krakend_judge_bench::{JudgeBenchOptions, measure};
 
 /// Runs harmless and bad rollouts through the judge in virtual time. Exits with 1 if a goal is missed.
 #[derive(Parser)]
-struct Arguments {
+struct JudgeBenchArguments {
     #[command(flatten)]
-    options: Options,
+    options: JudgeBenchOptions,
     /// End with one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 fn main() -> Result<ExitCode, serde_json::Error> {
-    let arguments = Arguments::parse();
+    let arguments = JudgeBenchArguments::parse();
     let report = measure(arguments.options);
     print!("{report}");
     if arguments.json {

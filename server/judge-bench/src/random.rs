@@ -5,9 +5,9 @@ use rand::{Rng, SeedableRng};
 use rand_distr::{Poisson, StandardNormal};
 
 /// A seeded source of random values.
-pub struct Random(SmallRng);
+pub struct SeededRng(SmallRng);
 
-impl Random {
+impl SeededRng {
     /// Each `stream` of a seed is independent of the others.
     pub fn new(seed: u64, stream: u8) -> Self {
         Self(SmallRng::seed_from_u64(seed << 8 | u64::from(stream)))
@@ -32,7 +32,7 @@ impl Random {
     }
 
     /// A log-uniform value with this probability, otherwise zero.
-    pub fn sometimes(&mut self, probability: f64, low: f64, high: f64) -> f64 {
+    pub fn log_uniform_or_zero(&mut self, probability: f64, low: f64, high: f64) -> f64 {
         let value = self.log_uniform(low, high);
         if self.chance(probability) { value } else { 0.0 }
     }

@@ -4,21 +4,21 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::scenario::Scenario;
-use crate::simulation::{Ending, Outcome};
+use crate::scenario::RolloutScenario;
+use crate::simulation::{RolloutEnding, ScenarioOutcome};
 
 /// The result of one run.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct JudgeBenchReport {
     pub first_seed: u64,
     /// Harmless versions that were rolled back or needlessly paused.
-    pub false_rollbacks: Rate,
+    pub false_rollbacks: OutcomeRate,
     /// Harmless versions that ended up waiting for an operator.
-    pub harmless_not_judged: Rate,
+    pub harmless_not_judged: OutcomeRate,
     /// Severely bad versions that were completed or not judged.
-    pub misses: Rate,
+    pub misses: OutcomeRate,
     /// The same for the bad versions below that bar, for which there is no goal.
-    pub mild_misses: Rate,
+    pub mild_misses: OutcomeRate,
     pub median_time_to_rollback_s: Option<f64>,
     pub median_harmless_duration_s: Option<f64>,
     /// One line for each false rollback and each miss.
@@ -26,26 +26,27 @@ pub struct Report {
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Rate {
+pub struct OutcomeRate {
     pub count: usize,
     pub of: usize,
     pub percent: f64,
 }
 
-type Run = (Scenario, Outcome);
+type ScenarioRun = (RolloutScenario, ScenarioOutcome);
 
-impl Report {
-    pub(crate) fn new(first_seed: u64, harmless: &[Run], bad: &[Run]) -> Self {
+impl JudgeBenchReport {
+    pub(crate) fn new(first_seed: u64, harmless: &[ScenarioRun], bad: &[ScenarioRun]) -> Self {
         let harmless: Vec<_> = harmless.iter().collect();
         let (severe, mild): (Vec<_>, Vec<_>) = bad.iter().partition(|it| it.1.is_severe);
-        let is_false = |it: &Outcome| it.ending == Ending::RolledBack || it.has_needless_pause;
-        let is_missed = |it: &Outcome| it.ending != Ending::RolledBack;
-        let false_rollbacks = harmless.iter().filter(|it| is_false(&it.1));
+        let is_false_rollback =
+            |it: &ScenarioOutcome| it.ending == RolloutEnding::RolledBack || it.has_needless_pause;
+        let is_missed = |it: &ScenarioOutcome| it.ending != RolloutEnding::RolledBack;
+        let false_rollbacks = harmless.iter().filter(|it| is_false_rollback(&it.1));
         let misses = severe.iter().filter(|it| is_missed(&it.1));
         Self {
             first_seed,
-            false_rollbacks: rate(&harmless, is_false),
-            harmless_not_judged: rate(&harmless, |it| it.ending == Ending::NotJudged),
+            false_rollbacks: rate(&harmless, is_false_rollback),
+            harmless_not_judged: rate(&harmless, |it| it.ending == RolloutEnding::NotJudged),
             misses: rate(&severe, is_missed),
             mild_misses: rate(&mild, is_missed),
             median_time_to_rollback_s: median_s(&severe, |it| it.rollback_after_ms),
@@ -63,22 +64,22 @@ impl Report {
     }
 }
 
-fn rate(runs: &[&Run], counts: impl Fn(&Outcome) -> bool) -> Rate {
+fn rate(runs: &[&ScenarioRun], counts: impl Fn(&ScenarioOutcome) -> bool) -> OutcomeRate {
     let count = runs.iter().filter(|it| counts(&it.1)).count();
-    Rate {
+    OutcomeRate {
         count,
         of: runs.len(),
         percent: 100.0 * count as f64 / runs.len().max(1) as f64,
     }
 }
 
-fn median_s(runs: &[&Run], value_ms: fn(&Outcome) -> Option<u64>) -> Option<f64> {
+fn median_s(runs: &[&ScenarioRun], value_ms: fn(&ScenarioOutcome) -> Option<u64>) -> Option<f64> {
     let mut values: Vec<_> = runs.iter().filter_map(|it| value_ms(&it.1)).collect();
     values.sort_unstable();
     values.get(values.len() / 2).map(|it| *it as f64 / 1e3)
 }
 
-fn describe((scenario, outcome): &Run) -> String {
+fn describe((scenario, outcome): &ScenarioRun) -> String {
     let version = scenario.fault.map_or("harmless".into(), |fault| {
         format!("{:.1} % {}", fault.share * 100.0, fault.kind.name())
     });
@@ -91,13 +92,13 @@ fn describe((scenario, outcome): &Run) -> String {
     format!("seed {seed}, {version} on {nodes} nodes, {ending:?}{reason}")
 }
 
-impl fmt::Display for Rate {
+impl fmt::Display for OutcomeRate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} ({:.1} %)", self.count, self.of, self.percent)
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for JudgeBenchReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = |value: Option<f64>| value.map_or("none".into(), |it| format!("{it:.0} s"));
         for mistake in &self.mistakes {

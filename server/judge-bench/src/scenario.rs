@@ -1,25 +1,25 @@
 //! Draws a fleet, its traffic, its disturbances and one new version from a seed. Nothing here knows how the judge works.
 
-use krakend_domain::{Amount, Batches, Canary, GatewayKind, Policy};
+use krakend_domain::{BatchSizes, CanarySelector, GatewayKind, NodeAmount, RolloutPolicy};
 
-use crate::random::Random;
+use crate::random::SeededRng;
 
 /// One rollout's circumstances.
 #[derive(Clone, Debug)]
-pub struct Scenario {
+pub struct RolloutScenario {
     pub seed: u64,
     pub gateway: GatewayKind,
     pub nodes: Vec<NodePlan>,
-    pub zones: Vec<Zone>,
+    pub zones: Vec<ZoneModel>,
     pub has_zone_labels: bool,
-    pub endpoints: Vec<Endpoint>,
-    pub noise: Noise,
+    pub endpoints: Vec<EndpointModel>,
+    pub noise: BackendNoise,
     /// Requests a second of one client with an expired token on one connection; 0 for none.
     pub sticky_client_rate: f64,
-    pub maintenance: Maintenance,
+    pub maintenance: NodeMaintenance,
     pub history_s: u64,
-    pub policy: Policy,
-    pub fault: Option<Fault>,
+    pub policy: RolloutPolicy,
+    pub fault: Option<VersionFault>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,14 +30,14 @@ pub struct NodePlan {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Zone {
+pub struct ZoneModel {
     pub extra_latency_ms: f64,
     pub error_factor: f64,
 }
 
 /// Shares are of the endpoint's requests.
 #[derive(Clone, Debug)]
-pub struct Endpoint {
+pub struct EndpointModel {
     pub path: String,
     pub traffic_share: f64,
     pub error_share: f64,
@@ -49,12 +49,12 @@ pub struct Endpoint {
     pub latency_sigma: f64,
     /// Pareto's shape for a heavy tail.
     pub tail_shape: Option<f64>,
-    pub cache: Option<Cache>,
+    pub cache: Option<CacheModel>,
     pub is_changed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Cache {
+pub struct CacheModel {
     pub miss_share: f64,
     /// The time constant with which an empty cache fills.
     pub fill_s: f64,
@@ -62,7 +62,7 @@ pub struct Cache {
 
 /// How backends vary, whatever the version. All zero for steady ones.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Noise {
+pub struct BackendNoise {
     /// Of the error rate over time, for all nodes alike.
     pub shared_sigma: f64,
     /// Of the error rate of one node in one sample.
@@ -75,7 +75,7 @@ pub struct Noise {
 
 /// Operations on the nodes during the rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Maintenance {
+pub enum NodeMaintenance {
     None,
     /// Each node is stopped cleanly and started again, from so long after the publication.
     Restarts {
@@ -89,7 +89,7 @@ pub enum Maintenance {
 
 /// The defect of a bad version.
 #[derive(Clone, Copy, Debug)]
-pub struct Fault {
+pub struct VersionFault {
     pub kind: FaultKind,
     /// `None`: all of them.
     pub endpoint: Option<usize>,
@@ -122,9 +122,9 @@ impl FaultKind {
     }
 }
 
-impl Scenario {
+impl RolloutScenario {
     pub fn draw(seed: u64, is_bad: bool) -> Self {
-        let random = &mut Random::new(seed, u8::from(is_bad));
+        let random = &mut SeededRng::new(seed, u8::from(is_bad));
         let zones = draw_zones(random);
         let nodes = draw_nodes(random, zones.len());
         let mut endpoints = draw_endpoints(random);
@@ -147,13 +147,13 @@ impl Scenario {
             },
             has_zone_labels: random.chance(0.7),
             noise: draw_noise(random),
-            sticky_client_rate: random.sometimes(0.3, 0.2, 3.0),
+            sticky_client_rate: random.log_uniform_or_zero(0.3, 0.2, 3.0),
             maintenance: match random.weighted(&[0.6, 0.2, 0.2]) {
-                0 => Maintenance::None,
-                1 => Maintenance::Restarts {
+                0 => NodeMaintenance::None,
+                1 => NodeMaintenance::Restarts {
                     after_s: random.between(0, 600) as u64,
                 },
-                _ => Maintenance::PodChurn {
+                _ => NodeMaintenance::PodChurn {
                     interval_s: random.between(30, 180) as u64,
                 },
             },
@@ -171,21 +171,21 @@ impl Scenario {
     }
 }
 
-fn draw_zones(random: &mut Random) -> Vec<Zone> {
+fn draw_zones(random: &mut SeededRng) -> Vec<ZoneModel> {
     let count = random.between(1, 3);
-    let zone = |_| Zone {
-        extra_latency_ms: random.sometimes(0.25, 20.0, 150.0),
-        error_factor: random.sometimes(0.15, 2.0, 10.0).max(1.0),
+    let zone = |_| ZoneModel {
+        extra_latency_ms: random.log_uniform_or_zero(0.25, 20.0, 150.0),
+        error_factor: random.log_uniform_or_zero(0.15, 2.0, 10.0).max(1.0),
     };
     (0..count).map(zone).collect()
 }
 
-fn draw_nodes(random: &mut Random, zones: usize) -> Vec<NodePlan> {
+fn draw_nodes(random: &mut SeededRng, zones: usize) -> Vec<NodePlan> {
     const SIZES: [(usize, usize); 6] = [(1, 1), (2, 2), (3, 6), (7, 20), (21, 60), (61, 200)];
     let (low, high) = SIZES[random.weighted(&[0.12, 0.15, 0.38, 0.22, 0.09, 0.04])];
     let count = random.between(low, high);
     let rate = random.log_uniform(2.0, 200.0);
-    let imbalance = random.sometimes(0.45, 0.3, 1.0);
+    let imbalance = random.log_uniform_or_zero(0.45, 0.3, 1.0);
     let active = (count <= 3 && random.chance(0.2)).then(|| random.between(0, count - 1));
     let node = |index| NodePlan {
         zone: index % zones,
@@ -197,22 +197,22 @@ fn draw_nodes(random: &mut Random, zones: usize) -> Vec<NodePlan> {
     (0..count).map(node).collect()
 }
 
-fn draw_endpoints(random: &mut Random) -> Vec<Endpoint> {
+fn draw_endpoints(random: &mut SeededRng) -> Vec<EndpointModel> {
     let count = random.log_uniform(1.0, 30.0) as usize;
     let skew = random.uniform(0.7, 2.0);
     let weights: Vec<_> = (1..=count).map(|rank| (rank as f64).powf(-skew)).collect();
     let total: f64 = weights.iter().sum();
-    let endpoint = |(index, weight): (usize, &f64)| Endpoint {
+    let endpoint = |(index, weight): (usize, &f64)| EndpointModel {
         path: format!("/endpoint-{index}"),
         traffic_share: weight / total,
-        error_share: random.sometimes(0.6, 0.000_2, 0.03),
-        not_found_share: random.sometimes(0.3, 0.005, 0.2),
-        unauthorized_share: random.sometimes(0.4, 0.005, 0.1),
-        limited_share: random.sometimes(0.08, 0.05, 0.4),
+        error_share: random.log_uniform_or_zero(0.6, 0.000_2, 0.03),
+        not_found_share: random.log_uniform_or_zero(0.3, 0.005, 0.2),
+        unauthorized_share: random.log_uniform_or_zero(0.4, 0.005, 0.1),
+        limited_share: random.log_uniform_or_zero(0.08, 0.05, 0.4),
         median_ms: random.log_uniform(3.0, 200.0),
         latency_sigma: random.uniform(0.2, 0.8),
         tail_shape: random.chance(0.25).then(|| random.uniform(1.1, 2.0)),
-        cache: random.chance(0.1).then(|| Cache {
+        cache: random.chance(0.1).then(|| CacheModel {
             miss_share: random.log_uniform(0.002, 0.2),
             fill_s: random.log_uniform(10.0, 300.0),
         }),
@@ -226,11 +226,11 @@ fn draw_endpoints(random: &mut Random) -> Vec<Endpoint> {
     endpoints
 }
 
-fn draw_noise(random: &mut Random) -> Noise {
+fn draw_noise(random: &mut SeededRng) -> BackendNoise {
     if !random.chance(0.4) {
-        return Noise::default();
+        return BackendNoise::default();
     }
-    Noise {
+    BackendNoise {
         shared_sigma: random.uniform(0.2, 0.8),
         local_sigma: random.uniform(0.1, 0.6),
         incidents_per_hour: random.log_uniform(0.3, 3.0),
@@ -238,28 +238,28 @@ fn draw_noise(random: &mut Random) -> Noise {
     }
 }
 
-fn draw_policy(random: &mut Random, nodes: usize) -> Policy {
+fn draw_policy(random: &mut SeededRng, nodes: usize) -> RolloutPolicy {
     if random.chance(0.15) {
-        return Policy {
+        return RolloutPolicy {
             recommended: true,
-            ..Policy::default()
+            ..RolloutPolicy::default()
         };
     }
     let canary = if nodes > 20 {
-        Amount::Percent(5)
+        NodeAmount::Percent(5)
     } else {
-        Amount::Nodes(1)
+        NodeAmount::Nodes(1)
     };
-    Policy {
-        canary: Some(Canary::Size(canary)),
-        batches: (random.chance(0.3)).then(|| Batches::UpTo(vec![Amount::Percent(50)])),
+    RolloutPolicy {
+        canary: Some(CanarySelector::Size(canary)),
+        batches: (random.chance(0.3)).then(|| BatchSizes::UpTo(vec![NodeAmount::Percent(50)])),
         verify_s: Some([30, 60, 120, 300][random.between(0, 3)]),
-        ..Policy::default()
+        ..RolloutPolicy::default()
     }
 }
 
 /// Rare endpoints are as likely to break as busy ones.
-fn draw_fault(random: &mut Random, endpoints: &mut [Endpoint]) -> Fault {
+fn draw_fault(random: &mut SeededRng, endpoints: &mut [EndpointModel]) -> VersionFault {
     let kind = match random.weighted(&[0.6, 0.12, 0.13, 0.08, 0.07]) {
         0 => FaultKind::ServerErrors,
         1 => FaultKind::ClientErrors,
@@ -277,7 +277,7 @@ fn draw_fault(random: &mut Random, endpoints: &mut [Endpoint]) -> Fault {
         FaultKind::ServerErrors | FaultKind::PartialResponses => 0.002,
         _ => 0.02,
     };
-    Fault {
+    VersionFault {
         kind,
         endpoint: (is_lost_validator || random.chance(0.8)).then_some(index),
         share: if is_lost_validator || random.chance(0.35) {
@@ -285,6 +285,7 @@ fn draw_fault(random: &mut Random, endpoints: &mut [Endpoint]) -> Fault {
         } else {
             random.log_uniform(lowest_share, 1.0)
         },
-        delay_s: random.sometimes(if is_lost_validator { 0.0 } else { 0.1 }, 5.0, 60.0) as u64,
+        delay_s: random.log_uniform_or_zero(if is_lost_validator { 0.0 } else { 0.1 }, 5.0, 60.0)
+            as u64,
     }
 }

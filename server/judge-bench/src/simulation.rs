@@ -1,24 +1,24 @@
 //! Runs one scenario from its history to the end of its rollout.
 
-use krakend_domain::{Millis, NodeId, Phase, Reason, Rollout, SampleStream};
+use krakend_domain::{Millis, NodeId, Rollout, RolloutPhase, RolloutReason, SampleStreamId};
 use uuid::Uuid;
 
-use crate::cluster::Cluster;
-use crate::random::Random;
-use crate::scenario::{Maintenance, Scenario};
-use crate::traffic::{Damage, Gateway, SAMPLE_MS, Traffic};
+use crate::cluster::SimulatedCluster;
+use crate::random::SeededRng;
+use crate::scenario::{NodeMaintenance, RolloutScenario};
+use crate::traffic::{FaultDamage, SAMPLE_MS, SimulatedGateway, TrafficGenerator};
 
 /// How long a completed rollout is followed, of the hour for which it is watched.
 const WATCH_MS: u64 = 600_000;
 /// A rollout that stands still for so long counts as stuck.
-const STUCK_MS: u64 = 900_000;
+const STUCK_TIMEOUT_MS: u64 = 900_000;
 /// A pause is needless unless requests failed in an incident at most so long before.
-const OUTAGE_MEMORY_MS: u64 = 30_000;
+const MAX_OUTAGE_AGE_MS: u64 = 30_000;
 /// The rollouts that the goals are about affect at least so many requests in the first window.
-const MIN_AFFECTED: f64 = 20.0;
+const MIN_AFFECTED_REQUESTS: f64 = 20.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum RolloutEnding {
     Completed,
     RolledBack,
     /// It waits for traffic, a baseline or a backend.
@@ -27,9 +27,9 @@ pub enum Ending {
 
 /// The result of one scenario.
 #[derive(Clone, Debug)]
-pub struct Outcome {
-    pub ending: Ending,
-    pub reason: Option<Reason>,
+pub struct ScenarioOutcome {
+    pub ending: RolloutEnding,
+    pub reason: Option<RolloutReason>,
     pub has_needless_pause: bool,
     /// Whether the fault affects 20 requests or more in the first window, and at least doubles its endpoints' failures.
     pub is_severe: bool,
@@ -39,42 +39,42 @@ pub struct Outcome {
     pub duration_ms: Option<u64>,
 }
 
-struct Node {
+struct SimulatedNode {
     id: NodeId,
-    stream: SampleStream,
-    gateway: Gateway,
+    stream: SampleStreamId,
+    gateway: SimulatedGateway,
 }
 
-struct Simulation<'s> {
-    scenario: &'s Scenario,
-    cluster: Cluster<'s>,
-    traffic: Traffic<'s>,
-    random: Random,
-    nodes: Vec<Node>,
+struct RolloutSimulation<'s> {
+    scenario: &'s RolloutScenario,
+    cluster: SimulatedCluster<'s>,
+    traffic: TrafficGenerator<'s>,
+    random: SeededRng,
+    nodes: Vec<SimulatedNode>,
     last_id: u128,
     /// Nodes that were restarted or replaced.
     maintained: usize,
     first_switch_ms: Option<Millis>,
     /// Of the first window's samples with an active fault, and their number.
-    damage: Damage,
+    damage: FaultDamage,
     damaged_samples: u64,
 }
 
-pub fn simulate(scenario: &Scenario) -> Outcome {
-    let mut simulation = Simulation {
+pub fn simulate(scenario: &RolloutScenario) -> ScenarioOutcome {
+    let mut simulation = RolloutSimulation {
         scenario,
-        cluster: Cluster::new(scenario),
-        traffic: Traffic::new(scenario),
-        random: Random::new(scenario.seed, 3),
+        cluster: SimulatedCluster::new(scenario),
+        traffic: TrafficGenerator::new(scenario),
+        random: SeededRng::new(scenario.seed, 3),
         nodes: Vec::new(),
         last_id: 0,
         maintained: 0,
         first_switch_ms: None,
-        damage: Damage::default(),
+        damage: FaultDamage::default(),
         damaged_samples: 0,
     };
     for plan in &scenario.nodes {
-        let node = simulation.start_node(Gateway::new(*plan), None);
+        let node = simulation.start_node(SimulatedGateway::new(*plan), None);
         simulation.nodes.push(node);
     }
     simulation.settle();
@@ -85,19 +85,19 @@ pub fn simulate(scenario: &Scenario) -> Outcome {
     simulation.run_rollout()
 }
 
-impl Simulation<'_> {
+impl RolloutSimulation<'_> {
     fn rollout(&self) -> &Rollout {
         self.cluster.rollout().expect("the policy stages version 2")
     }
 
-    fn start_node(&mut self, gateway: Gateway, id: Option<NodeId>) -> Node {
+    fn start_node(&mut self, gateway: SimulatedGateway, id: Option<NodeId>) -> SimulatedNode {
         self.last_id += 1;
         let fresh = Uuid::from_u128(self.last_id);
         let id = id.unwrap_or(NodeId(fresh));
-        let is_pod = matches!(self.scenario.maintenance, Maintenance::PodChurn { .. });
+        let is_pod = matches!(self.scenario.maintenance, NodeMaintenance::PodChurn { .. });
         self.cluster.register(id, gateway.plan.zone, is_pod);
-        let stream = SampleStream(fresh);
-        Node {
+        let stream = SampleStreamId(fresh);
+        SimulatedNode {
             id,
             stream,
             gateway,
@@ -128,7 +128,7 @@ impl Simulation<'_> {
         self.cluster.now = start_ms + SAMPLE_MS + 100;
         self.traffic.advance(start_ms);
         let rollout = self.cluster.rollout();
-        let is_first_window = rollout.is_some_and(|it| it.at == 0 && it.is_under_way());
+        let is_first_window = rollout.is_some_and(|it| it.batch_index == 0 && it.is_in_progress());
         let mut is_damaged = false;
         for (index, node) in self.nodes.iter_mut().enumerate() {
             let (sample, damage) = self.traffic.sample(index, &mut node.gateway, start_ms);
@@ -147,9 +147,11 @@ impl Simulation<'_> {
         let elapsed_s = (self.cluster.now - self.rollout().started_ms) / 1_000;
         let count = self.nodes.len();
         let (due, is_pod) = match self.scenario.maintenance {
-            Maintenance::None => return,
-            Maintenance::Restarts { after_s } => (elapsed_s.saturating_sub(after_s) / 10, false),
-            Maintenance::PodChurn { interval_s } => (elapsed_s / interval_s, true),
+            NodeMaintenance::None => return,
+            NodeMaintenance::Restarts { after_s } => {
+                (elapsed_s.saturating_sub(after_s) / 10, false)
+            }
+            NodeMaintenance::PodChurn { interval_s } => (elapsed_s / interval_s, true),
         };
         while self.maintained < count.min(due as usize * count.div_ceil(20)) {
             let index = (self.maintained + self.scenario.seed as usize % count) % count;
@@ -161,10 +163,10 @@ impl Simulation<'_> {
             } else {
                 self.cluster.stop(id);
             }
-            let gateway = Gateway {
+            let gateway = SimulatedGateway {
                 reset_ms: Some(self.cluster.now),
                 switched_ms: old.switched_ms.filter(|_| !is_pod),
-                ..Gateway::new(old.plan)
+                ..SimulatedGateway::new(old.plan)
             };
             self.nodes[index] = self.start_node(gateway, (!is_pod).then_some(id));
             self.traffic.reconnect(index);
@@ -172,7 +174,7 @@ impl Simulation<'_> {
         }
     }
 
-    fn run_rollout(mut self) -> Outcome {
+    fn run_rollout(mut self) -> ScenarioOutcome {
         let (mut has_needless_pause, mut was_paused) = (false, false);
         let mut progress = (0, self.cluster.now);
         let ending = loop {
@@ -180,11 +182,11 @@ impl Simulation<'_> {
             self.maintain();
             let (rollout, now) = (self.rollout(), self.cluster.now);
             let outage = self.traffic.last_outage_ms;
-            let is_justified = outage.is_some_and(|it| now <= it + OUTAGE_MEMORY_MS);
+            let is_justified = outage.is_some_and(|it| now <= it + MAX_OUTAGE_AGE_MS);
             has_needless_pause |= rollout.is_paused() && !was_paused && !is_justified;
             was_paused = rollout.is_paused();
-            if rollout.at != progress.0 {
-                progress = (rollout.at, now);
+            if rollout.batch_index != progress.0 {
+                progress = (rollout.batch_index, now);
             }
             let watch_ms = if self.scenario.fault.is_some() {
                 0
@@ -192,27 +194,29 @@ impl Simulation<'_> {
                 WATCH_MS
             };
             if rollout.has_failed() {
-                break Ending::RolledBack;
-            } else if rollout.phase == Phase::Complete {
+                break RolloutEnding::RolledBack;
+            } else if rollout.phase == RolloutPhase::Complete {
                 if rollout.ended_ms.is_some_and(|it| now >= it + watch_ms) {
-                    break Ending::Completed;
+                    break RolloutEnding::Completed;
                 }
-            } else if now >= progress.1 + 3 * rollout.rules.verify_ms + STUCK_MS {
-                break Ending::NotJudged;
+            } else if now >= progress.1 + 3 * rollout.rules.verify_ms + STUCK_TIMEOUT_MS {
+                break RolloutEnding::NotJudged;
             }
         };
         let rollout = self.rollout();
         let delay_ms = self.scenario.fault.map_or(0, |it| it.delay_s * 1_000);
         let onset_ms = self.first_switch_ms.map(|it| it + delay_ms);
-        Outcome {
+        ScenarioOutcome {
             ending,
             reason: rollout.reason.clone(),
             has_needless_pause,
             is_severe: self.is_severe(delay_ms),
-            rollback_after_ms: (onset_ms.filter(|_| ending == Ending::RolledBack))
+            rollback_after_ms: (onset_ms.filter(|_| ending == RolloutEnding::RolledBack))
                 .map(|it| self.cluster.now.saturating_sub(it)),
-            duration_ms: (rollout.ended_ms.filter(|_| ending == Ending::Completed))
-                .map(|it| it - rollout.started_ms),
+            duration_ms: (rollout
+                .ended_ms
+                .filter(|_| ending == RolloutEnding::Completed))
+            .map(|it| it - rollout.started_ms),
         }
     }
 
@@ -222,6 +226,6 @@ impl Simulation<'_> {
         let measured_ms = (self.damaged_samples * SAMPLE_MS).max(1) as f64;
         let affected = self.damage.affected * window_ms.saturating_sub(delay_ms) as f64;
         let usual = self.damage.usual * window_ms as f64;
-        affected / measured_ms >= MIN_AFFECTED && affected >= usual
+        affected / measured_ms >= MIN_AFFECTED_REQUESTS && affected >= usual
     }
 }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use krakend_domain::{BackendSample, EndpointSample, GatewayKind, Millis, Sample, Sketch};
+use krakend_domain::{
+    BackendSample, EndpointSample, GatewayKind, LatencySketch, Millis, StatisticsSample,
+};
 
-use crate::random::Random;
-use crate::scenario::{Endpoint, Fault, FaultKind, NodePlan, Scenario};
+use crate::random::SeededRng;
+use crate::scenario::{EndpointModel, FaultKind, NodePlan, RolloutScenario, VersionFault};
 
 pub const SAMPLE_MS: u64 = 10_000;
 const SAMPLE_S: f64 = 10.0;
@@ -15,19 +17,19 @@ const RECONNECT_CHANCE: f64 = SAMPLE_S / 1_200.0;
 
 /// A node's state that its traffic depends on.
 #[derive(Clone, Debug)]
-pub struct Gateway {
+pub struct SimulatedGateway {
     pub plan: NodePlan,
     /// When it switched to the new version, while it serves that.
     pub switched_ms: Option<Millis>,
     /// When its caches and quotas were last emptied.
     pub reset_ms: Option<Millis>,
     pub sequence: u64,
-    pub blip: Option<Incident>,
+    pub blip: Option<BackendIncident>,
 }
 
 /// A time of errors or slowness that no version causes.
 #[derive(Clone, Copy, Debug)]
-pub struct Incident {
+pub struct BackendIncident {
     until_ms: Millis,
     /// `None`: all of them.
     endpoint: Option<usize>,
@@ -37,37 +39,37 @@ pub struct Incident {
 
 /// The expected numbers of requests that a fault spoils, and of those that fail in the same way without it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Damage {
+pub struct FaultDamage {
     pub affected: f64,
     pub usual: f64,
 }
 
 /// The clients and backends of one scenario.
-pub struct Traffic<'s> {
-    scenario: &'s Scenario,
-    random: Random,
+pub struct TrafficGenerator<'s> {
+    scenario: &'s RolloutScenario,
+    random: SeededRng,
     /// For each endpoint, a standard normal process with a memory of about a minute.
-    backend_moods: Vec<f64>,
-    incident: Option<Incident>,
+    backend_variations: Vec<f64>,
+    incident: Option<BackendIncident>,
     /// When an incident last made requests fail.
     pub last_outage_ms: Option<Millis>,
     sticky_node: usize,
 }
 
 /// The probabilities of one endpoint on one node in one sample.
-struct Odds {
+struct ResponseOdds {
     unauthorized: f64,
     limited: f64,
     miss: f64,
     error: f64,
     latency_factor: f64,
     extra_latency_ms: f64,
-    fault: Option<Fault>,
+    fault: Option<VersionFault>,
 }
 
-impl<'s> Traffic<'s> {
-    pub fn new(scenario: &'s Scenario) -> Self {
-        let mut random = Random::new(scenario.seed, 2);
+impl<'s> TrafficGenerator<'s> {
+    pub fn new(scenario: &'s RolloutScenario) -> Self {
+        let mut random = SeededRng::new(scenario.seed, 2);
         // The first node is the usual canary.
         let last = if random.chance(0.5) {
             0
@@ -76,7 +78,7 @@ impl<'s> Traffic<'s> {
         };
         Self {
             scenario,
-            backend_moods: scenario.endpoints.iter().map(|_| random.normal()).collect(),
+            backend_variations: scenario.endpoints.iter().map(|_| random.normal()).collect(),
             incident: None,
             last_outage_ms: None,
             sticky_node: random.between(0, last),
@@ -86,10 +88,11 @@ impl<'s> Traffic<'s> {
 
     /// Moves what all nodes share to the sample that begins now.
     pub fn advance(&mut self, start_ms: Millis) {
-        const MEMORY: f64 = 0.85;
+        const AUTOCORRELATION: f64 = 0.85;
         let (random, scenario) = (&mut self.random, self.scenario);
-        for mood in &mut self.backend_moods {
-            *mood = MEMORY * *mood + (1.0 - MEMORY * MEMORY).sqrt() * random.normal();
+        for variation in &mut self.backend_variations {
+            *variation = AUTOCORRELATION * *variation
+                + (1.0 - AUTOCORRELATION * AUTOCORRELATION).sqrt() * random.normal();
         }
         self.incident.take_if(|it| it.until_ms <= start_ms);
         if random.chance(scenario.noise.incidents_per_hour * SAMPLE_S / 3_600.0) {
@@ -113,9 +116,9 @@ impl<'s> Traffic<'s> {
     pub fn sample(
         &mut self,
         index: usize,
-        node: &mut Gateway,
+        node: &mut SimulatedGateway,
         start_ms: Millis,
-    ) -> (Sample, Damage) {
+    ) -> (StatisticsSample, FaultDamage) {
         let scenario = self.scenario;
         node.blip.take_if(|it| it.until_ms <= start_ms);
         let blip_chance = scenario.noise.blips_per_hour * SAMPLE_S / 3_600.0;
@@ -123,7 +126,7 @@ impl<'s> Traffic<'s> {
             node.blip = Some(draw_incident(&mut self.random, scenario, start_ms, 2));
         }
         node.sequence += 1;
-        let mut sample = Sample {
+        let mut sample = StatisticsSample {
             seq: node.sequence,
             start_ms,
             end_ms: start_ms + SAMPLE_MS,
@@ -134,7 +137,7 @@ impl<'s> Traffic<'s> {
             cpu_ms: 1,
             restarts: 0,
         };
-        let mut damage = Damage::default();
+        let mut damage = FaultDamage::default();
         for (position, endpoint) in scenario.endpoints.iter().enumerate() {
             let odds = self.odds(position, node, start_ms);
             let expected = node.plan.rate * endpoint.traffic_share * SAMPLE_S;
@@ -145,11 +148,11 @@ impl<'s> Traffic<'s> {
                 0.0
             };
             damage.add(endpoint, &odds, expected, sticky);
-            let mut responses = Responses::default();
+            let mut responses = EndpointResponses::default();
             for _ in 0..self.random.poisson(expected) {
                 responses.draw(&mut self.random, endpoint, &odds);
             }
-            let sticky_odds = Odds {
+            let sticky_odds = ResponseOdds {
                 unauthorized: 1.0,
                 ..odds
             };
@@ -161,17 +164,17 @@ impl<'s> Traffic<'s> {
         (sample, damage)
     }
 
-    fn odds(&mut self, position: usize, node: &Gateway, start_ms: Millis) -> Odds {
+    fn odds(&mut self, position: usize, node: &SimulatedGateway, start_ms: Millis) -> ResponseOdds {
         let scenario = self.scenario;
         let (endpoint, zone) = (
             &scenario.endpoints[position],
             scenario.zones[node.plan.zone],
         );
         let sigma = scenario.noise.shared_sigma;
-        let mood = (sigma * self.backend_moods[position] - sigma * sigma / 2.0).exp();
-        let noise = mood * self.random.factor(scenario.noise.local_sigma);
+        let variation = (sigma * self.backend_variations[position] - sigma * sigma / 2.0).exp();
+        let noise = variation * self.random.factor(scenario.noise.local_sigma);
         let since_reset_s = (node.reset_ms).map(|it| start_ms.saturating_sub(it) as f64 / 1e3);
-        let mut odds = Odds {
+        let mut odds = ResponseOdds {
             unauthorized: endpoint.unauthorized_share,
             limited: match since_reset_s {
                 Some(_) => 0.0,
@@ -186,7 +189,7 @@ impl<'s> Traffic<'s> {
             } else {
                 (endpoint.error_share * zone.error_factor * noise).min(1.0)
             },
-            latency_factor: mood.powf(0.2),
+            latency_factor: variation.powf(0.2),
             extra_latency_ms: zone.extra_latency_ms,
             fault: scenario.fault.filter(|fault| {
                 let has_begun = |switched| start_ms >= switched + fault.delay_s * 1_000;
@@ -204,7 +207,7 @@ impl<'s> Traffic<'s> {
     }
 }
 
-impl Gateway {
+impl SimulatedGateway {
     pub fn new(plan: NodePlan) -> Self {
         Self {
             plan,
@@ -225,17 +228,17 @@ impl Gateway {
 }
 
 fn draw_incident(
-    random: &mut Random,
-    scenario: &Scenario,
+    random: &mut SeededRng,
+    scenario: &RolloutScenario,
     start_ms: Millis,
     max_samples: usize,
-) -> Incident {
+) -> BackendIncident {
     let is_slow = random.chance(0.3);
     let last = scenario.endpoints.len() - 1;
-    Incident {
+    BackendIncident {
         until_ms: start_ms + SAMPLE_MS * random.between(1, max_samples) as u64,
         endpoint: random.chance(0.7).then(|| random.between(0, last)),
-        error_share: random.sometimes(if is_slow { 0.0 } else { 1.0 }, 0.02, 0.6),
+        error_share: random.log_uniform_or_zero(if is_slow { 0.0 } else { 1.0 }, 0.02, 0.6),
         latency_factor: if is_slow {
             random.uniform(2.0, 6.0)
         } else {
@@ -244,22 +247,28 @@ fn draw_incident(
     }
 }
 
-impl Damage {
-    fn add(&mut self, endpoint: &Endpoint, odds: &Odds, requests: f64, sticky_requests: f64) {
+impl FaultDamage {
+    fn add(
+        &mut self,
+        endpoint: &EndpointModel,
+        odds: &ResponseOdds,
+        requests: f64,
+        sticky_requests: f64,
+    ) {
         let Some(fault) = odds.fault else { return };
         let rejected = requests * odds.unauthorized + sticky_requests;
         let authorized = requests * (1.0 - odds.unauthorized);
         let calls = authorized * (1.0 - odds.limited) * odds.miss;
-        let answered = calls * (1.0 - odds.error);
-        let spoiled = answered * fault.share;
+        let successful = calls * (1.0 - odds.error);
+        let faulty = successful * fault.share;
         let client_errors =
-            rejected + authorized * odds.limited + answered * endpoint.not_found_share;
+            rejected + authorized * odds.limited + successful * endpoint.not_found_share;
         let (affected, usual) = match fault.kind {
             FaultKind::LostValidator => (rejected, 0.0),
-            FaultKind::ClientErrors => (spoiled * (1.0 - endpoint.not_found_share), client_errors),
+            FaultKind::ClientErrors => (faulty * (1.0 - endpoint.not_found_share), client_errors),
             // A hundredth of the requests take longer than the p99 anyway.
-            FaultKind::Slow(_) => (spoiled, requests / 100.0),
-            FaultKind::ServerErrors | FaultKind::PartialResponses => (spoiled, calls * odds.error),
+            FaultKind::Slow(_) => (faulty, requests / 100.0),
+            FaultKind::ServerErrors | FaultKind::PartialResponses => (faulty, calls * odds.error),
         };
         self.affected += affected;
         self.usual += usual;
@@ -268,20 +277,20 @@ impl Damage {
 
 /// One endpoint's responses in one sample.
 #[derive(Default)]
-struct Responses {
+struct EndpointResponses {
     statuses: BTreeMap<u16, u64>,
-    latency: Sketch,
+    latency: LatencySketch,
     calls: u64,
     failed_calls: u64,
 }
 
-impl Responses {
-    fn draw(&mut self, random: &mut Random, endpoint: &Endpoint, odds: &Odds) {
+impl EndpointResponses {
+    fn draw(&mut self, random: &mut SeededRng, endpoint: &EndpointModel, odds: &ResponseOdds) {
         let fault = odds.fault.filter(|it| random.chance(it.share));
         let fault = fault.map(|it| it.kind);
-        let is_open = fault == Some(FaultKind::LostValidator);
+        let lacks_validator = fault == Some(FaultKind::LostValidator);
         let local_ms = random.uniform(0.3, 1.5);
-        let (status, latency_ms) = if random.chance(odds.unauthorized) && !is_open {
+        let (status, latency_ms) = if random.chance(odds.unauthorized) && !lacks_validator {
             (401, local_ms)
         } else if random.chance(odds.limited) {
             (429, local_ms)
@@ -298,9 +307,9 @@ impl Responses {
 
     fn call_backend(
         &mut self,
-        random: &mut Random,
-        endpoint: &Endpoint,
-        odds: &Odds,
+        random: &mut SeededRng,
+        endpoint: &EndpointModel,
+        odds: &ResponseOdds,
         fault: Option<FaultKind>,
     ) -> (u16, f64) {
         let spread = match endpoint.tail_shape {
@@ -325,7 +334,7 @@ impl Responses {
         (status, latency_ms)
     }
 
-    fn append_to(self, sample: &mut Sample, endpoint: &Endpoint) {
+    fn append_to(self, sample: &mut StatisticsSample, endpoint: &EndpointModel) {
         if self.calls > 0 {
             sample.backends.push(BackendSample {
                 host: "http://backend".into(),
@@ -333,7 +342,7 @@ impl Responses {
                 calls: self.calls,
                 errors: self.failed_calls,
                 timeouts: 0,
-                latency: Sketch::default(),
+                latency: LatencySketch::default(),
             });
         }
         if !self.statuses.is_empty() {
@@ -347,7 +356,7 @@ impl Responses {
     }
 }
 
-impl Endpoint {
+impl EndpointModel {
     fn p99_ms(&self) -> f64 {
         let spread = match self.tail_shape {
             Some(shape) => 0.02_f64.powf(-1.0 / shape),

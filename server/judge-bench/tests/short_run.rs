@@ -1,11 +1,11 @@
 //! A short run of `cargo xtask bench judge`, on small fleets.
 
-use krakend_judge_bench::{Options, measure};
+use krakend_judge_bench::{JudgeBenchOptions, measure};
 
 /// The goals are 1 % and 2 %, which so few rollouts cannot show. A judge with one baseline is wrong about a third of the harmless ones.
 #[test]
 fn few_harmless_versions_go_back_and_few_bad_ones_complete() {
-    let report = measure(Options {
+    let report = measure(JudgeBenchOptions {
         seed: 500_000,
         rollouts: 30,
         max_nodes: 6,

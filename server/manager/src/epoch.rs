@@ -56,7 +56,7 @@ pub fn compare(
     if theirs > ours {
         tracing::warn!(
             "{} has obeyed epoch {}, generation {}, but this group is at epoch {}, generation {}, so it ignores this group's orders: {}",
-            node_id.krakend(),
+            node_id.to_prefixed_string(),
             theirs.0,
             theirs.1,
             ours.0,

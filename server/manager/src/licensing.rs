@@ -12,7 +12,7 @@ use std::{
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, Command, Digest, LicenseRecord, LicenseState, LicenseStatus, ManagerId, SecretId,
-    Topic,
+    WatchTopic,
 };
 use krakend_raft::{CHANGE_WITHIN, GroupHandle, StateView};
 use sha2::Digest as _;
@@ -122,7 +122,7 @@ pub async fn run(
     watch: Arc<Watch>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let mut changed = watch.receiver(Topic::License);
+    let mut changed = watch.receiver(WatchTopic::License);
     let mut watched = Watched::default();
     while !stop.is_cancelled() {
         let view = licensing.group.stale();
@@ -194,7 +194,7 @@ impl Watched {
     /// Says in the log where the licence stands: at the start, and at each step that the group has told.
     fn tell(&mut self, state: &ClusterState) {
         let told = state.meta().license_state.unwrap_or(LicenseState::Free);
-        let now = (told, state.license_notes().told_days);
+        let now = (told, state.license_tracking().notified_days);
         if self.told == Some(now) {
             return;
         }
@@ -208,7 +208,7 @@ impl Watched {
         if let Some(record) = record {
             let now_ms = clock::decide_ms(state);
             let status = LicenseStatus::at(Some(&record.claims), state.decision_time(now_ms));
-            let text = status.text(Some(&record.claims));
+            let text = status.describe(Some(&record.claims));
             match status.state {
                 LicenseState::Valid => tracing::info!("{text}"),
                 _ => tracing::warn!("{text}"),
@@ -277,7 +277,7 @@ fn problem(licensing: &Licensing, state: &ClusterState, record: &LicenseRecord) 
 
 /// Whether the group does not know it yet, or has not heard it for a day.
 fn is_news(licensing: &Licensing, state: &ClusterState, found: &Found) -> bool {
-    let known = state.license_notes().checks.get(&me(licensing));
+    let known = state.license_tracking().checks.get(&me(licensing));
     let is_known = known.is_some_and(|it| {
         it.license == found.license
             && it.problem == found.problem
@@ -301,7 +301,7 @@ async fn report(licensing: &Licensing, found: &Found) {
 /// Who cannot verify the licence should not decide about it. While nobody can, what was verified when it was installed
 /// goes on: a lost key stops nobody's traffic.
 async fn hand_over(licensing: &Licensing, state: &ClusterState, found: &Found) {
-    let checks = &state.license_notes().checks;
+    let checks = &state.license_tracking().checks;
     let fits = |id: &ManagerId| {
         checks
             .get(id)
@@ -340,7 +340,7 @@ pub fn checks(state: &ClusterState) -> Vec<api::LicenseCheck> {
     let Some(installed) = state.license().map(|record| digest(&record.token)) else {
         return Vec::new();
     };
-    let checks = state.license_notes().checks.iter();
+    let checks = state.license_tracking().checks.iter();
     let of_installed = checks.filter(|(_, check)| check.license == installed);
     let mut checks: Vec<_> = of_installed
         .filter_map(|(id, check)| {
@@ -393,7 +393,7 @@ pub fn verifies(licensing: &Licensing) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::Claims;
+    use krakend_domain::LicenseClaims;
 
     use super::*;
     use crate::{
@@ -403,7 +403,7 @@ mod tests {
 
     /// One that this group issued itself.
     fn issued(licensing: &Licensing) -> LicenseRecord {
-        let claims = Claims {
+        let claims = LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
             max_nodes: 12,
@@ -449,7 +449,7 @@ mod tests {
         let mut found = licensing.verifier.found().expect("it was verified");
         assert_eq!(found.problem, None);
         assert_eq!(signed_with(licensing, &state).as_deref(), Some("HS256"));
-        let told_ms = state.license_notes().checks[&me(licensing)].at_ms;
+        let told_ms = state.license_tracking().checks[&me(licensing)].at_ms;
         for (passed_ms, again) in [(DAILY_MS - 1, false), (DAILY_MS, true)] {
             found.at_ms = told_ms + passed_ms;
             assert_eq!(is_news(licensing, &state, &found), again, "{passed_ms} ms");

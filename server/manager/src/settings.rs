@@ -90,7 +90,7 @@ pub struct Settings {
     pub bootstrap_expect: usize,
     pub join: Vec<String>,
     pub join_token_file: PathBuf,
-    pub managers: krakend_domain::ManagerSettings,
+    pub managers: krakend_domain::AutopilotSettings,
     pub secret_file: PathBuf,
     pub license_key_file: Option<PathBuf>,
     pub admin_token_file: Option<PathBuf>,
@@ -211,7 +211,7 @@ impl Partial {
             join,
             join_token_file: (self.join_token_file.clone())
                 .unwrap_or_else(|| "/etc/krakend/manager-join-token".into()),
-            managers: krakend_domain::ManagerSettings {
+            managers: krakend_domain::AutopilotSettings {
                 promote_after_ms: self.promote_after_s.unwrap_or(10).saturating_mul(1000),
                 dead_after_ms: match self.dead_manager_after_s.unwrap_or(86_400) {
                     0 => None,
@@ -293,7 +293,7 @@ fn addresses(
 /// Shorter lives would be renewed all the time, longer ones bound nothing.
 fn certificate_life(given: Option<u64>) -> Result<u64, SettingsError> {
     match given {
-        None => Ok(krakend_domain::CertificateLife::DEFAULT_MS),
+        None => Ok(krakend_domain::CertificateLifetime::DEFAULT_MS),
         Some(seconds @ 15..=31_622_400) => Ok(seconds * 1000),
         Some(seconds) => {
             let reason = "use 15 seconds to 366 days".into();

@@ -2,8 +2,8 @@
 
 use krakend_domain::{
     BackendSample, ClusterState, Command, Digest, EndpointSample, FEATURE_LEVEL, GatewayKind,
-    LogEntry, MINUTE_MS, Millis, NodeId, NodeRegistration, Role, Sample, SampleStream, Sketch,
-    TokenRecord,
+    LatencySketch, LogEntry, MINUTE_MS, Millis, NodeId, NodeRegistration, SampleStreamId,
+    StatisticsSample, TokenRecord, TokenRole,
 };
 use uuid::Uuid;
 
@@ -28,7 +28,7 @@ impl Group {
             first_token: TokenRecord {
                 id: Uuid::from_u128(2),
                 name: "admin".into(),
-                role: Role::Admin,
+                role: TokenRole::Admin,
                 sha256: Digest([7; 32]),
                 created_by: "bootstrap".into(),
                 expires_ms: None,
@@ -64,9 +64,9 @@ impl Group {
     }
 
     pub fn record(&mut self, seq: u64, start_ms: Millis, requests: u64) {
-        let mut latency = Sketch::default();
+        let mut latency = LatencySketch::default();
         latency.add(5.0);
-        let sample = Sample {
+        let sample = StatisticsSample {
             seq,
             start_ms,
             end_ms: start_ms + 10_000,
@@ -95,7 +95,7 @@ impl Group {
         };
         self.apply(Command::RecordStatistics {
             node_id: NODE,
-            stream: SampleStream(Uuid::from_u128(9)),
+            stream: SampleStreamId(Uuid::from_u128(9)),
             samples: vec![sample],
         });
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::select_all;
-use krakend_domain::Topic;
+use krakend_domain::WatchTopic;
 use krakend_raft::{GroupHandle, StateView};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +22,10 @@ pub struct Watch {
 impl Default for Watch {
     fn default() -> Self {
         Self {
-            topics: Topic::ALL.iter().map(|_| watch::Sender::new(0)).collect(),
+            topics: WatchTopic::ALL
+                .iter()
+                .map(|_| watch::Sender::new(0))
+                .collect(),
             drains: watch::Sender::new(0),
         }
     }
@@ -30,7 +33,7 @@ impl Default for Watch {
 
 impl Watch {
     /// Follows a topic's last change.
-    pub fn receiver(&self, topic: Topic) -> watch::Receiver<u64> {
+    pub fn receiver(&self, topic: WatchTopic) -> watch::Receiver<u64> {
         self.topics[topic as usize].subscribe()
     }
 
@@ -40,7 +43,11 @@ impl Watch {
     }
 
     /// Resolves when one of the topics has changed after `index`.
-    pub fn beyond(&self, topics: &[Topic], index: u64) -> impl Future<Output = ()> + Send + use<> {
+    pub fn beyond(
+        &self,
+        topics: &[WatchTopic],
+        index: u64,
+    ) -> impl Future<Output = ()> + Send + use<> {
         let waits: Vec<_> = topics
             .iter()
             .map(|topic| {
@@ -59,8 +66,8 @@ impl Watch {
         }
     }
 
-    fn publish(&self, modified: impl Fn(Topic) -> u64) {
-        for topic in Topic::ALL {
+    fn publish(&self, modified: impl Fn(WatchTopic) -> u64) {
+        for topic in WatchTopic::ALL {
             tell(&self.topics[topic as usize], modified(topic));
         }
     }
@@ -76,16 +83,19 @@ fn tell(watched: &watch::Sender<u64>, now: u64) {
 
 /// Log index of a topic's last change. The members of the group change besides the state. With a restore or a recovery
 /// everything may: a reader of the former group has seen what the backup does not have.
-pub fn modified(view: &StateView, topic: Topic) -> u64 {
-    let modified = view.state.modified(topic).max(view.state.epoch_began());
+pub fn modified(view: &StateView, topic: WatchTopic) -> u64 {
+    let modified = view
+        .state
+        .modified_index(topic)
+        .max(view.state.epoch_start_index());
     match topic {
-        Topic::Managers => modified.max(view.membership_index),
+        WatchTopic::Managers => modified.max(view.membership_index),
         _ => modified,
     }
 }
 
 /// Log index of the last change of any of the topics.
-pub fn newest(view: &StateView, topics: &[Topic]) -> u64 {
+pub fn newest(view: &StateView, topics: &[WatchTopic]) -> u64 {
     let modified = topics.iter().map(|topic| modified(view, *topic));
     modified.max().unwrap_or(0)
 }
@@ -96,7 +106,7 @@ const TOGETHER: Duration = Duration::from_millis(5);
 /// Follows the applied index for as long as the manager runs.
 pub async fn run(watch: Arc<Watch>, group: GroupHandle, stop: CancellationToken) {
     let mut applied = group.applied();
-    let mut nodes = watch.receiver(Topic::Nodes);
+    let mut nodes = watch.receiver(WatchTopic::Nodes);
     let mut woken = Instant::now();
     loop {
         applied.borrow_and_update();
@@ -126,18 +136,18 @@ mod tests {
     #[test]
     fn a_reader_wakes_for_its_topics_beyond_its_index_and_for_nothing_else() {
         let watch = Watch::default();
-        let publish = |topic: Topic, index: u64| {
+        let publish = |topic: WatchTopic, index: u64| {
             watch.publish(|it| if it == topic { index } else { 0 });
         };
-        let mut nodes = Box::pin(watch.beyond(&[Topic::Nodes, Topic::Fleets], 10));
+        let mut nodes = Box::pin(watch.beyond(&[WatchTopic::Nodes, WatchTopic::Fleets], 10));
         assert!(nodes.as_mut().now_or_never().is_none());
-        publish(Topic::Statistics, 11);
+        publish(WatchTopic::Statistics, 11);
         assert!(nodes.as_mut().now_or_never().is_none(), "another topic");
-        publish(Topic::Nodes, 10);
+        publish(WatchTopic::Nodes, 10);
         assert!(nodes.as_mut().now_or_never().is_none(), "known already");
-        publish(Topic::Fleets, 12);
+        publish(WatchTopic::Fleets, 12);
         assert!(nodes.as_mut().now_or_never().is_some());
-        let late = watch.beyond(&[Topic::Fleets], 11);
+        let late = watch.beyond(&[WatchTopic::Fleets], 11);
         assert!(late.now_or_never().is_some(), "changed before it waited");
     }
 }

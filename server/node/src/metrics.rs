@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use krakend_domain::Merged;
+use krakend_domain::MergedSeries;
 use krakend_gossip::{MemberState, Role};
 use serde_json::Value;
 
@@ -35,7 +35,7 @@ impl Page {
     }
 
     /// Latencies in seconds.
-    fn histogram(&mut self, name: &str, help: &str, latency: &Merged) {
+    fn histogram(&mut self, name: &str, help: &str, latency: &MergedSeries) {
         self.head(name, "histogram", help);
         for (bound, count) in latency.histogram() {
             let _ = writeln!(
@@ -45,7 +45,11 @@ impl Page {
         }
         let seconds = latency.sum_us as f64 / 1_000_000.0;
         let _ = writeln!(self.0, "krakend_node_{name}_sum {seconds}");
-        let _ = writeln!(self.0, "krakend_node_{name}_count {}", latency.measured());
+        let _ = writeln!(
+            self.0,
+            "krakend_node_{name}_count {}",
+            latency.latency_count()
+        );
     }
 
     fn gauge(&mut self, name: &str, help: &str, value: u64) {

@@ -1,6 +1,6 @@
 use std::{io, time::Duration};
 
-use krakend_domain::Rejected;
+use krakend_domain::CommandError;
 use krakend_storage::{IdentityError, LockError, LogError, SnapshotError, StateError};
 use uuid::Uuid;
 
@@ -67,7 +67,7 @@ pub enum FormError {
 pub enum ProposeError {
     /// Applied, and answered with no. The state is as before.
     #[error("{rejected}")]
-    Rejected { index: u64, rejected: Rejected },
+    Rejected { index: u64, rejected: CommandError },
     /// Nothing was written.
     #[error(
         "the group has no leader, so nothing was written: a majority of managers must be up and reach each other"

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use krakend_domain::{ClusterState, Command, LogEntry, NodeState, Publication};
+use krakend_domain::{ClusterState, Command, LogEntry, NodeState, VersionPublication};
 
 /// A bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,9 +105,9 @@ fn inner(command: &mut Command) -> &mut Command {
     }
 }
 
-fn publication(command: &mut Command) -> Option<&mut Publication> {
+fn publication(command: &mut Command) -> Option<&mut VersionPublication> {
     match command {
-        Command::Publish(publication) | Command::PublishStaged { publication, .. } => {
+        Command::Publish(publication) | Command::PublishUpload { publication, .. } => {
             Some(publication)
         }
         Command::Idempotent { command, .. } | Command::Audited { command, .. } => {

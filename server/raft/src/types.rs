@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use krakend_domain::{Applied, Rejected};
+use krakend_domain::{CommandError, CommandOutput};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -90,5 +90,5 @@ impl fmt::Display for Payload {
 pub(crate) enum Answer {
     /// The entry was Raft's own.
     None,
-    Command(Result<Applied, Rejected>),
+    Command(Result<CommandOutput, CommandError>),
 }

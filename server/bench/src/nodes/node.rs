@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use krakend_domain::{EndpointSample, MINUTE_MS, Sample, Sketch};
+use krakend_domain::{EndpointSample, LatencySketch, MINUTE_MS, StatisticsSample};
 use krakend_proto::encode_sample;
 use krakend_proto::join::{Connection, JoinToken, connect, enrolment_tls};
 use krakend_proto::node::manager_message::Message as In;
@@ -236,7 +236,7 @@ impl Counting {
     fn sample(&mut self, start_ms: u64, length_ms: u64) -> Bytes {
         self.seq += 1;
         let endpoints = (0..5).map(|endpoint| {
-            let mut latency = Sketch::default();
+            let mut latency = LatencySketch::default();
             // Between 1 and 50 ms, most of them short.
             (1..50).for_each(|_| latency.add(50_f64.powf(rand::rng().random())));
             EndpointSample {
@@ -246,7 +246,7 @@ impl Counting {
                 latency,
             }
         });
-        let sample = Sample {
+        let sample = StatisticsSample {
             seq: self.seq,
             start_ms,
             end_ms: start_ms + length_ms,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Digest, FleetName, GatewayKind, How, ManagerId, Millis, NodeId};
+use crate::{Digest, FleetName, GatewayKind, ManagerId, Millis, NodeId, RolloutOptions};
 
 /// Names and addresses of a manager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub struct NodeRegistration {
 
 /// A new configuration version. The leader has parsed and checked it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Publication {
+pub struct VersionPublication {
     pub fleet: FleetName,
     /// Digest of the version that the author started from; `None` for the first.
     pub parent: Option<Digest>,
@@ -52,11 +52,11 @@ pub struct Publication {
 
 /// A failed rollout's next attempt, with other options than the first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retry {
+pub struct RolloutRetry {
     pub fleet: FleetName,
     pub id: u64,
     /// Overrides the options of the failed rollout.
-    pub how: How,
+    pub options: RolloutOptions,
     /// The finding that stopped it must not do so again.
     pub accept: bool,
     pub by: String,

@@ -2,39 +2,41 @@
 //! traffic that stays away, gateways that restart by themselves, nodes that serve and tell nothing. Decided from the minutes of the
 //! statistics and from the versions, and from nothing else.
 
-mod gone;
-mod recent;
-mod served;
+mod recent_counts;
+mod removed_endpoints;
 #[cfg(test)]
 mod tests;
+mod version_timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::series::{Kind, MINUTE_MS, NO_ROUTE, Packed, SeriesKey, Tier, floor};
+use crate::series::{
+    MINUTE_MS, NO_ROUTE, PackedWindow, SeriesKey, SeriesKind, WindowTier, align_down,
+};
 use crate::{ClusterState, FleetName, Millis, NodeId, NodeState};
-use gone::Present;
-pub use gone::{Endpoints, ReadEndpoints};
-use recent::{Count, Recent};
-use served::{Course, TOTAL};
+use recent_counts::{RecentCounts, RequestCounts};
+use removed_endpoints::ServedEndpoints;
+pub use removed_endpoints::{EndpointReader, EndpointSet};
+use version_timeline::{TOTAL, VersionTimeline};
 
 /// How many minutes back failing requests and restarts are looked for.
-const MINUTES: u64 = 10;
+const LOOKBACK_MINUTES: u64 = 10;
 /// A node that has been active for so long without any statistics is silent.
-const SILENT_MS: u64 = 3 * MINUTE_MS;
+const SILENCE_TIMEOUT_MS: u64 = 3 * MINUTE_MS;
 /// A run of bad minutes is followed back so far.
-const SINCE_MINUTES: u64 = 60;
+const MAX_ONSET_MINUTES: u64 = 60;
 /// Endpoints, backends and nodes that are told of one fleet, the worst first.
-const MAX_EACH: usize = 3;
+const MAX_FINDINGS_PER_KIND: usize = 3;
 
 /// From where on something is told. `None` and 0: never.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HealthLimits {
     /// Share of a fleet's requests that are answered 500 and above, 0 to 1.
-    pub errors: Option<f64>,
+    pub fleet_error_rate: Option<f64>,
     /// The same of one endpoint, of one node, and of the calls to one backend: each is small, so chance plays more.
-    pub errors_each: Option<f64>,
+    pub individual_error_rate: Option<f64>,
     /// Fewer failures than these are chance.
-    pub least_errors: u64,
+    pub min_errors: u64,
     /// Restarts of one gateway in ten minutes that nobody ordered.
     pub restarts: u64,
 }
@@ -42,27 +44,27 @@ pub struct HealthLimits {
 impl Default for HealthLimits {
     fn default() -> Self {
         Self {
-            errors: Some(0.01),
-            errors_each: Some(0.25),
-            least_errors: 5,
+            fleet_error_rate: Some(0.01),
+            individual_error_rate: Some(0.25),
+            min_errors: 5,
             restarts: 3,
         }
     }
 }
 
 impl HealthLimits {
-    fn is_bad(&self, count: Count, limit: Option<f64>) -> bool {
+    fn is_exceeded(&self, count: RequestCounts, limit: Option<f64>) -> bool {
         let limit = limit.filter(|limit| *limit > 0.0);
         limit.is_some_and(|limit| {
-            count.failed >= self.least_errors.max(1)
-                && count.failed as f64 >= limit * count.all as f64
+            count.failed >= self.min_errors.max(1)
+                && count.failed as f64 >= limit * count.total as f64
         })
     }
 }
 
 /// What is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Symptom {
+pub enum HealthSymptom {
     /// Requests to the whole fleet fail; the endpoint with the most failures is named.
     Fleet {
         requests: u64,
@@ -92,107 +94,114 @@ pub enum Symptom {
     /// Active nodes that have told no statistics.
     Silent { nodes: Vec<NodeId> },
     /// Clients ask for endpoints that a version took away; the one that they ask for most is named.
-    Gone {
+    RemovedEndpoints {
         requests: u64,
         missed: u64,
         worst: (String, String),
     },
     /// Requests to the whole fleet, or to one endpoint, are answered with 4xx since a version, and were not before.
-    Refused {
-        whole: bool,
+    Rejected {
+        fleet_wide: bool,
         /// That one, or the fleet's worst.
         endpoint: Option<(String, String)>,
         requests: u64,
-        refused: u64,
+        rejected: u64,
     },
     /// Steady traffic fell to a fraction with a version: requests a minute before, and at present.
-    Fallen { before: u64, at_present: u64 },
+    TrafficDrop { before: u64, current: u64 },
 }
 
 /// One thing that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct HealthFinding {
     pub fleet: FleetName,
     /// Since when it has been so without a break, an hour back at most.
     pub since_ms: Millis,
     /// The version with which it began, where it began with one.
     pub version: Option<u64>,
-    pub symptom: Symptom,
+    pub symptom: HealthSymptom,
 }
 
 /// What [`examine`] found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Health {
+pub struct HealthReport {
     /// All that is wrong, fleet by fleet, the gravest of each first.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<HealthFinding>,
     /// The version that each fleet would go back to.
-    pub back: BTreeMap<FleetName, u64>,
+    pub rollback_targets: BTreeMap<FleetName, u64>,
     /// Fleets whose newest version is known to serve well: there is no need to go back.
-    pub well: BTreeSet<FleetName>,
+    pub healthy_fleets: BTreeSet<FleetName>,
 }
 
 /// Looks at every fleet.
-pub fn examine(
+pub fn check_health(
     state: &ClusterState,
     limits: &HealthLimits,
-    endpoints: &ReadEndpoints<'_>,
+    endpoints: &EndpointReader<'_>,
     now: Millis,
-) -> Health {
-    let mut out = Health::default();
+) -> HealthReport {
+    let mut report = HealthReport::default();
     for fleet in state.fleets() {
-        let look = Look {
+        let check = FleetHealthCheck {
             state,
             limits,
             endpoints,
             fleet: &fleet.name,
-            minute: floor(now, MINUTE_MS),
+            minute: align_down(now, MINUTE_MS),
             now,
         };
-        let spans = look.spans();
-        let course = Course::of(&look, &spans);
-        let back = match &course {
-            Some(course) => course.back,
-            None => look.back(&[], &[]),
+        let spans = check.periods();
+        let timeline = VersionTimeline::build(&check, &spans);
+        let target = match &timeline {
+            Some(timeline) => timeline.rollback_target,
+            None => check.rollback_target(&[], &[]),
         };
         // While the newest version is not the serving one, there is no other way back.
         let serving = state.serving_version(&fleet.name);
-        let back = if serving == fleet.newest {
-            back
+        let target = if serving == fleet.newest {
+            target
         } else {
             Some(serving)
         };
-        out.back.extend(back.map(|back| (fleet.name.clone(), back)));
-        let before = out.findings.len();
-        look.errors(course.as_ref(), &mut out.findings);
-        look.nodes(&mut out.findings);
-        look.silent(&mut out.findings);
-        if look.is_well(course.as_ref(), &out.findings[before..]) {
-            out.well.insert(fleet.name.clone());
+        report
+            .rollback_targets
+            .extend(target.map(|target| (fleet.name.clone(), target)));
+        let first_finding = report.findings.len();
+        check.check_requests(timeline.as_ref(), &mut report.findings);
+        check.node_findings(&mut report.findings);
+        check.check_silent_nodes(&mut report.findings);
+        if check.is_healthy(timeline.as_ref(), &report.findings[first_finding..]) {
+            report.healthy_fleets.insert(fleet.name.clone());
         }
     }
-    out
+    report
 }
 
 /// One fleet at one time.
-struct Look<'a> {
+struct FleetHealthCheck<'a> {
     state: &'a ClusterState,
     limits: &'a HealthLimits,
-    endpoints: &'a ReadEndpoints<'a>,
+    endpoints: &'a EndpointReader<'a>,
     fleet: &'a FleetName,
     /// The one that is open.
     minute: Millis,
     now: Millis,
 }
 
-impl Look<'_> {
+impl FleetHealthCheck<'_> {
     /// Starts of the minutes that are looked at, the newest first.
     fn minutes(&self) -> impl Iterator<Item = Millis> {
         let minute = self.minute;
-        (0..MINUTES).map_while(move |back| minute.checked_sub(back * MINUTE_MS))
+        (0..LOOKBACK_MINUTES).map_while(move |age| minute.checked_sub(age * MINUTE_MS))
     }
 
-    fn found(&self, since_ms: Millis, version: Option<u64>, symptom: Symptom) -> Finding {
-        Finding {
+    fn finding(
+        &self,
+        since_ms: Millis,
+        version: Option<u64>,
+        symptom: HealthSymptom,
+    ) -> HealthFinding {
+        HealthFinding {
             fleet: self.fleet.clone(),
             since_ms,
             version,
@@ -201,195 +210,227 @@ impl Look<'_> {
     }
 
     /// Whether the newest version serves well everywhere, and no trouble that a version began is left.
-    fn is_well(&self, course: Option<&Course<'_>>, found: &[Finding]) -> bool {
+    fn is_healthy(
+        &self,
+        timeline: Option<&VersionTimeline<'_>>,
+        findings: &[HealthFinding],
+    ) -> bool {
         let Some(newest) = self.state.newest_version(self.fleet) else {
             return false;
         };
         let nodes = self.state.nodes_of(self.fleet);
         let mut active = nodes.filter(|node| node.state == NodeState::Active);
-        course.is_some_and(|course| course.is_well && course.present() == newest.number)
-            && !active.any(|node| node.refusal_of(newest.number).is_some())
-            && found.iter().all(|it| it.version.is_none())
+        timeline.is_some_and(|timeline| {
+            timeline.is_healthy && timeline.current_version() == newest.number
+        }) && !active.any(|node| node.refusal_of(newest.number).is_some())
+            && findings.iter().all(|it| it.version.is_none())
     }
 
     /// What became of the requests.
-    fn errors(&self, course: Option<&Course<'_>>, out: &mut Vec<Finding>) {
+    fn check_requests(&self, timeline: Option<&VersionTimeline<'_>>, out: &mut Vec<HealthFinding>) {
         let windows = self.minutes().filter_map(|start| {
-            let key = SeriesKey::of_fleet(Tier::FleetMinute, start, self.fleet);
+            let key = SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
             Some((start, self.state.series(&key)?))
         });
         let windows: Vec<_> = windows.collect();
-        let present = self.present_endpoints();
-        self.refused(course, &present, &windows, out);
-        self.failed(course, &present, &windows, out);
+        let served = self.served_endpoints();
+        self.check_rejections(timeline, &served, &windows, out);
+        self.check_failures(timeline, &served, &windows, out);
     }
 
     /// Requests that are refused since a version, or stay away.
-    fn refused(
+    fn check_rejections(
         &self,
-        course: Option<&Course<'_>>,
-        present: &Present,
-        windows: &[(Millis, Packed)],
-        out: &mut Vec<Finding>,
+        timeline: Option<&VersionTimeline<'_>>,
+        served: &ServedEndpoints,
+        windows: &[(Millis, PackedWindow)],
+        out: &mut Vec<HealthFinding>,
     ) {
-        let gone = self.gone(present, windows);
-        let missed = gone.iter().map(|(_, _, symptom)| match symptom {
-            Symptom::Gone { missed, .. } => *missed,
+        let removed = self.removed_endpoint_findings(served, windows);
+        let missed = removed.iter().map(|(_, _, symptom)| match symptom {
+            HealthSymptom::RemovedEndpoints { missed, .. } => *missed,
             _ => 0,
         });
         let missed: u64 = missed.sum();
-        let gone = gone.into_iter();
-        out.extend(gone.map(|(since, version, symptom)| self.found(since, Some(version), symptom)));
-        let Some(course) = course else { return };
+        let removed = removed.into_iter();
+        out.extend(
+            removed.map(|(since, version, symptom)| self.finding(since, Some(version), symptom)),
+        );
+        let Some(timeline) = timeline else { return };
         let since = |number| {
             let version = self.state.version(self.fleet, number);
             version.map_or(self.minute, |version| version.published_ms)
         };
-        if let Some((version, before)) = course.fell() {
-            let at_present = course.now.per_minute();
-            let symptom = Symptom::Fallen { before, at_present };
-            out.push(self.found(since(version), Some(version), symptom));
+        if let Some((version, before)) = timeline.traffic_drop() {
+            let current = timeline.recent.per_minute();
+            let symptom = HealthSymptom::TrafficDrop { before, current };
+            out.push(self.finding(since(version), Some(version), symptom));
         }
-        let endpoints = course.now.endpoints();
-        let endpoints = endpoints.filter(|(_, path, method)| present.has((path, method)));
-        let mut refused: Vec<_> = endpoints
-            .filter_map(|name| Some((course.refuses(name)?, name, course.now.get(name))))
+        let endpoints = timeline.recent.endpoints();
+        let endpoints = endpoints.filter(|(_, path, method)| served.contains((path, method)));
+        let mut rejected: Vec<_> = endpoints
+            .filter_map(|name| {
+                Some((
+                    timeline.rejected_since(name)?,
+                    name,
+                    timeline.recent.get(name),
+                ))
+            })
             .collect();
-        refused.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.refused));
-        refused.truncate(MAX_EACH);
+        rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));
+        rejected.truncate(MAX_FINDINGS_PER_KIND);
         // Where endpoints are gone, the fleet's refusals are theirs. A node that was started anew has forgotten their names.
-        let is_theirs = missed * 2 >= course.now.get(TOTAL).refused;
-        let whole = course.refuses(TOTAL).filter(|_| missed == 0 || !is_theirs);
-        if let Some(version) = whole {
-            refused.truncate(1);
-            let worst = refused.first().map(|(_, name, _)| *name);
-            refused = vec![(version, worst.unwrap_or(TOTAL), course.now.get(TOTAL))];
+        let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
+        let fleet_wide = timeline
+            .rejected_since(TOTAL)
+            .filter(|_| missed == 0 || !is_due_to_removal);
+        if let Some(version) = fleet_wide {
+            rejected.truncate(1);
+            let worst = rejected.first().map(|(_, name, _)| *name);
+            rejected = vec![(version, worst.unwrap_or(TOTAL), timeline.recent.get(TOTAL))];
         }
-        for (version, (_, path, method), count) in refused {
-            let symptom = Symptom::Refused {
-                whole: whole.is_some(),
+        for (version, (_, path, method), count) in rejected {
+            let symptom = HealthSymptom::Rejected {
+                fleet_wide: fleet_wide.is_some(),
                 endpoint: (!path.is_empty()).then(|| (path.to_owned(), method.to_owned())),
-                requests: count.all,
-                refused: count.refused,
+                requests: count.total,
+                rejected: count.rejected,
             };
-            out.push(self.found(since(version), Some(version), symptom));
+            out.push(self.finding(since(version), Some(version), symptom));
         }
     }
 
-    fn failed(
+    fn check_failures(
         &self,
-        course: Option<&Course<'_>>,
-        present: &Present,
-        windows: &[(Millis, Packed)],
-        out: &mut Vec<Finding>,
+        timeline: Option<&VersionTimeline<'_>>,
+        served: &ServedEndpoints,
+        windows: &[(Millis, PackedWindow)],
+        out: &mut Vec<HealthFinding>,
     ) {
-        let mut recent = Recent::default();
+        let mut recent = RecentCounts::default();
         for (start, window) in windows {
             recent.add(self.minute - start, window);
         }
-        let began = |name, limit| {
-            let is_bad = |count| self.limits.is_bad(count, limit);
-            course.and_then(|course| course.began(name, is_bad))
+        let first_bad_version = |name, limit| {
+            let is_exceeded = |count| self.limits.is_exceeded(count, limit);
+            timeline.and_then(|timeline| timeline.first_bad_version(name, is_exceeded))
         };
-        let fleet_is_bad = self.limits.is_bad(recent.total, self.limits.errors);
+        let fleet_is_bad = self
+            .limits
+            .is_exceeded(recent.total, self.limits.fleet_error_rate);
         if fleet_is_bad {
-            let since = self.since(Kind::Total, ("", ""), self.limits.errors);
-            let symptom = Symptom::Fleet {
-                requests: recent.total.all,
+            let since = self.onset_ms(SeriesKind::Total, ("", ""), self.limits.fleet_error_rate);
+            let symptom = HealthSymptom::Fleet {
+                requests: recent.total.total,
                 failed: recent.total.failed,
                 worst: recent.most_failed(),
             };
-            out.push(self.found(since, began(TOTAL, self.limits.errors), symptom));
+            out.push(self.finding(
+                since,
+                first_bad_version(TOTAL, self.limits.fleet_error_rate),
+                symptom,
+            ));
         }
-        let limit = self.limits.errors_each;
-        for kind in [Kind::Endpoint, Kind::Backend] {
-            let mut bad: Vec<_> = recent.of(kind).collect();
+        let limit = self.limits.individual_error_rate;
+        for kind in [SeriesKind::Endpoint, SeriesKind::Backend] {
+            let mut bad: Vec<_> = recent.of_kind(kind).collect();
             bad.retain(|(name, count)| {
-                let ends = match kind {
-                    Kind::Backend => course.is_some_and(|it| it.has_left(*name)),
+                let is_ignored = match kind {
+                    SeriesKind::Backend => timeline.is_some_and(|it| it.is_backend_unused(*name)),
                     // No request without a route succeeds, so their share counts only for the fleet and the node.
-                    _ => name.0 == NO_ROUTE || !present.has(*name),
+                    _ => name.0 == NO_ROUTE || !served.contains(*name),
                 };
-                self.limits.is_bad(*count, limit) && !ends
+                self.limits.is_exceeded(*count, limit) && !is_ignored
             });
             bad.sort_by_key(|(_, count)| std::cmp::Reverse(count.failed));
-            bad.truncate(MAX_EACH);
+            bad.truncate(MAX_FINDINGS_PER_KIND);
             // The fleet's own finding names an endpoint already.
             bad.retain(|(name, _)| {
-                !(fleet_is_bad && kind == Kind::Endpoint && recent.is_most_failed(name))
+                !(fleet_is_bad && kind == SeriesKind::Endpoint && recent.is_most_failed(name))
             });
             for ((first, second), count) in bad {
-                let since = self.since(kind, (first, second), limit);
+                let since = self.onset_ms(kind, (first, second), limit);
                 let name = (first.to_owned(), second.to_owned());
-                let (requests, failed) = (count.all, count.failed);
+                let (requests, failed) = (count.total, count.failed);
                 let symptom = match kind {
-                    Kind::Backend => Symptom::Backend {
+                    SeriesKind::Backend => HealthSymptom::Backend {
                         name,
                         requests,
                         failed,
                     },
-                    _ => Symptom::Endpoint {
+                    _ => HealthSymptom::Endpoint {
                         name,
                         requests,
                         failed,
                     },
                 };
-                let version = began((kind, first, second), limit);
-                out.push(self.found(since, version, symptom));
+                let version = first_bad_version((kind, first, second), limit);
+                out.push(self.finding(since, version, symptom));
             }
         }
     }
 
     /// Start of the first of the minutes that have been bad in a row.
-    fn since(&self, kind: Kind, (first, second): (&str, &str), limit: Option<f64>) -> Millis {
-        let mut since = self.minute;
-        for back in 0..SINCE_MINUTES {
-            let Some(start) = self.minute.checked_sub(back * MINUTE_MS) else {
+    fn onset_ms(
+        &self,
+        kind: SeriesKind,
+        (first, second): (&str, &str),
+        limit: Option<f64>,
+    ) -> Millis {
+        let mut onset_ms = self.minute;
+        for age in 0..MAX_ONSET_MINUTES {
+            let Some(start) = self.minute.checked_sub(age * MINUTE_MS) else {
                 break;
             };
-            let key = SeriesKey::of_fleet(Tier::FleetMinute, start, self.fleet);
+            let key = SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
             let window = self.state.series(&key);
-            let cells = (window.as_ref()).and_then(|window| window.find(kind, first, second));
-            let count = cells.map(|cells| Count::of(&cells)).unwrap_or_default();
+            let series = (window.as_ref()).and_then(|window| window.find(kind, first, second));
+            let count = series
+                .map(|series| RequestCounts::from_series(&series))
+                .unwrap_or_default();
             let bad = limit.is_some_and(|limit| {
-                count.failed > 0 && count.failed as f64 >= limit * count.all as f64
+                count.failed > 0 && count.failed as f64 >= limit * count.total as f64
             });
             match bad {
-                true => since = start,
+                true => onset_ms = start,
                 // The open minute, and the one before for late samples, may have nothing yet.
-                false if back < 2 && count.all == 0 => {}
+                false if age < 2 && count.total == 0 => {}
                 false => break,
             }
         }
-        since
+        onset_ms
     }
 
     /// Nodes that fail where others do not, and gateways that restart.
-    fn nodes(&self, out: &mut Vec<Finding>) {
-        let nodes = self.state.nodes();
-        let active = nodes.filter(|it| it.fleet == *self.fleet && it.state == NodeState::Active);
+    fn node_findings(&self, out: &mut Vec<HealthFinding>) {
+        let node_findings = self.state.nodes();
+        let active =
+            node_findings.filter(|it| it.fleet == *self.fleet && it.state == NodeState::Active);
         let mut failing = Vec::new();
         let mut restarting = Vec::new();
-        let mut all = 0;
+        let mut active_count = 0;
         for node in active {
-            all += 1;
-            let (mut count, mut restarts, mut first) = (Count::default(), 0, self.minute);
+            active_count += 1;
+            let (mut count, mut restarts, mut first) = (RequestCounts::default(), 0, self.minute);
             for start in self.minutes() {
-                let key = SeriesKey::of_node(Tier::NodeMinute, start, self.fleet, node.id);
+                let key = SeriesKey::for_node(WindowTier::NodeMinute, start, self.fleet, node.id);
                 let Some(window) = self.state.series(&key) else {
                     continue;
                 };
-                if recent::is_looked_at(self.minute - start, count)
-                    && let Some(cells) = window.find(Kind::Total, "", "")
+                if recent_counts::is_in_lookback(self.minute - start, count)
+                    && let Some(series) = window.find(SeriesKind::Total, "", "")
                 {
-                    count += Count::of(&cells);
+                    count += RequestCounts::from_series(&series);
                 }
                 if window.header().restarts > 0 {
                     restarts += window.header().restarts;
                     first = start;
                 }
             }
-            if self.limits.is_bad(count, self.limits.errors_each) {
+            if self
+                .limits
+                .is_exceeded(count, self.limits.individual_error_rate)
+            {
                 failing.push((node.id, count));
             }
             if self.limits.restarts > 0 && restarts >= self.limits.restarts {
@@ -397,34 +438,35 @@ impl Look<'_> {
             }
         }
         // What all of them do is told of the fleet.
-        if failing.len() < all {
+        if failing.len() < active_count {
             failing.sort_by_key(|(_, count)| std::cmp::Reverse(count.failed));
-            for (id, count) in failing.into_iter().take(MAX_EACH) {
-                let symptom = Symptom::Node {
+            for (id, count) in failing.into_iter().take(MAX_FINDINGS_PER_KIND) {
+                let symptom = HealthSymptom::Node {
                     id,
-                    requests: count.all,
+                    requests: count.total,
                     failed: count.failed,
                 };
-                out.push(self.found(self.minute, None, symptom));
+                out.push(self.finding(self.minute, None, symptom));
             }
         }
-        for (id, restarts, since) in restarting.into_iter().take(MAX_EACH) {
-            out.push(self.found(since, None, Symptom::Restarts { id, restarts }));
+        for (id, restarts, since) in restarting.into_iter().take(MAX_FINDINGS_PER_KIND) {
+            out.push(self.finding(since, None, HealthSymptom::Restarts { id, restarts }));
         }
     }
 
-    fn silent(&self, out: &mut Vec<Finding>) {
+    fn check_silent_nodes(&self, out: &mut Vec<HealthFinding>) {
         let nodes = self.state.nodes();
         let late = nodes.filter_map(|node| {
-            let here = node.fleet == *self.fleet && node.state == NodeState::Active;
-            let begun = node.reported_until_ms.unwrap_or(0).max(node.state_since_ms);
-            let begun = begun.max(node.joined_ms);
-            (here && self.now.saturating_sub(begun) >= SILENT_MS).then_some((begun, node.id))
+            let is_active = node.fleet == *self.fleet && node.state == NodeState::Active;
+            let silent_since = node.reported_until_ms.unwrap_or(0).max(node.state_since_ms);
+            let silent_since = silent_since.max(node.joined_ms);
+            (is_active && self.now.saturating_sub(silent_since) >= SILENCE_TIMEOUT_MS)
+                .then_some((silent_since, node.id))
         });
         let late: Vec<_> = late.collect();
-        if let Some(since) = late.iter().map(|(begun, _)| *begun).min() {
+        if let Some(since) = late.iter().map(|(silent_since, _)| *silent_since).min() {
             let nodes = late.into_iter().map(|(_, id)| id).collect();
-            out.push(self.found(since, None, Symptom::Silent { nodes }));
+            out.push(self.finding(since, None, HealthSymptom::Silent { nodes }));
         }
     }
 }

@@ -1,19 +1,19 @@
 //! Tables for one step, and [`lives`].
 
-mod lives;
-mod reaped;
-mod signs;
+mod liveness;
+mod reaping;
+mod simulation;
 
 use uuid::Uuid;
 
 use super::*;
 use crate::{
-    Claims, Digest, EventKind, FleetName, GatewayKind, LicenseRecord, LogEntry, NodeRegistration,
-    Rejected, Role, Seat, TokenRecord,
+    CommandError, Digest, EventKind, FleetName, GatewayKind, LicenseClaims, LicenseRecord,
+    LogEntry, NodeRegistration, SeatStatus, TokenRecord, TokenRole,
 };
 
 const START: u64 = 1_800_000_000_000;
-const LIMIT: u32 = 10;
+const MAX_NODES: u32 = 10;
 
 fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
@@ -24,14 +24,14 @@ fn settings() -> LifeCycleSettings {
 }
 
 /// A group with a licence for [`LIMIT`] nodes.
-struct Group {
+struct TestCluster {
     state: ClusterState,
     index: u64,
     now: u64,
 }
 
-impl Group {
-    fn begun() -> Self {
+impl TestCluster {
+    fn bootstrapped() -> Self {
         let mut group = Self {
             state: ClusterState::default(),
             index: 0,
@@ -40,7 +40,7 @@ impl Group {
         let first_token = TokenRecord {
             id: Uuid::nil(),
             name: "admin".into(),
-            role: Role::Admin,
+            role: TokenRole::Admin,
             sha256: Digest([0; 32]),
             created_by: "test".into(),
             expires_ms: None,
@@ -58,13 +58,13 @@ impl Group {
                 by: "test".into(),
             })
             .expect("raised");
-        group.license(LIMIT);
+        group.install_license(MAX_NODES);
         group
     }
 
-    fn license(&mut self, max_nodes: u32) {
+    fn install_license(&mut self, max_nodes: u32) {
         let record = LicenseRecord {
-            claims: Claims {
+            claims: LicenseClaims {
                 subscriber: "Acme".into(),
                 level: "business".into(),
                 max_nodes,
@@ -81,7 +81,7 @@ impl Group {
             .expect("installed");
     }
 
-    fn apply(&mut self, command: Command) -> Result<crate::Applied, Rejected> {
+    fn apply(&mut self, command: Command) -> Result<crate::CommandOutput, CommandError> {
         self.index += 1;
         let entry = LogEntry {
             time_ms: self.now,
@@ -90,7 +90,7 @@ impl Group {
         self.state.apply(self.index, &entry).result
     }
 
-    fn join(&mut self, number: u128) -> Result<crate::Applied, Rejected> {
+    fn join(&mut self, number: u128) -> Result<crate::CommandOutput, CommandError> {
         self.apply(Command::RegisterNode(NodeRegistration {
             node_id: id(number),
             store_id: Uuid::from_u128(1),
@@ -109,62 +109,66 @@ impl Group {
         self.state.node(id(number)).expect("a node")
     }
 
-    fn plan_for(&self, number: u128, seen: Observation) -> Vec<Command> {
-        let observed = [(id(number), seen)].into();
+    fn plan_for(&self, number: u128, liveness: NodeLiveness) -> Vec<Command> {
+        let observed = [(id(number), liveness)].into();
         plan_life_cycle(&self.state, &observed, self.now, &settings())
     }
 }
 
-fn to(steps: &[Command]) -> Option<NodeState> {
+fn target_state(steps: &[Command]) -> Option<NodeState> {
     match steps {
         [] => None,
-        [Command::SetNodeState { to, .. }] => Some(*to),
+        [
+            Command::SetNodeState {
+                to: target_state, ..
+            },
+        ] => Some(*target_state),
         [Command::ReturnLease { .. }] => Some(NodeState::Removed),
         other => panic!("one step at most: {other:?}"),
     }
 }
 
-const DEAD: Observation = Observation {
-    session: false,
-    gossip: GossipView::Down,
+const DEAD: NodeLiveness = NodeLiveness {
+    has_session: false,
+    gossip: GossipLiveness::Down,
     silent_ms: 100_000,
-    seen: true,
+    ever_seen: true,
     left: false,
-    left_for_good: false,
-    answered: false,
+    left_permanently: false,
+    responded: false,
     blocked_ms: 0,
     flaps: 0,
 };
 
-const ALIVE: Observation = Observation {
-    session: true,
-    gossip: GossipView::Alive,
+const ALIVE: NodeLiveness = NodeLiveness {
+    has_session: true,
+    gossip: GossipLiveness::Alive,
     silent_ms: 0,
     ..DEAD
 };
 
 #[test]
-fn one_step_follows_from_state_and_signs() {
-    use GossipView::{Alive, Down, Left, Suspect, Unknown};
+fn the_next_transition_follows_from_state_and_liveness() {
+    use GossipLiveness::{Alive, Down, Left, Suspect, Unknown};
     use NodeState::{Active, Removed, Unreachable};
-    let fresh = Observation {
-        seen: false,
+    let never_seen = NodeLiveness {
+        ever_seen: false,
         ..DEAD
     };
-    let table: [(&str, Observation, Option<NodeState>); 14] = [
+    let table: [(&str, NodeLiveness, Option<NodeState>); 14] = [
         ("both signs", ALIVE, None),
         (
             "gossip alone",
-            Observation {
-                session: false,
+            NodeLiveness {
+                has_session: false,
                 ..ALIVE
             },
             None,
         ),
         (
             "suspected",
-            Observation {
-                session: false,
+            NodeLiveness {
+                has_session: false,
                 gossip: Suspect,
                 ..ALIVE
             },
@@ -172,7 +176,7 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "a session alone",
-            Observation {
+            NodeLiveness {
                 gossip: Down,
                 ..ALIVE
             },
@@ -180,7 +184,7 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "a session, never in gossip",
-            Observation {
+            NodeLiveness {
                 gossip: Unknown,
                 ..ALIVE
             },
@@ -188,7 +192,7 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "dead for both",
-            Observation {
+            NodeLiveness {
                 silent_ms: 0,
                 ..DEAD
             },
@@ -196,7 +200,7 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "unknown to gossip and just silent",
-            Observation {
+            NodeLiveness {
                 gossip: Unknown,
                 silent_ms: 9_999,
                 ..DEAD
@@ -205,7 +209,7 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "unknown to gossip and long silent",
-            Observation {
+            NodeLiveness {
                 gossip: Unknown,
                 silent_ms: 10_000,
                 ..DEAD
@@ -214,23 +218,23 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "a new leader waits for the session",
-            Observation {
+            NodeLiveness {
                 silent_ms: 9_999,
-                ..fresh
+                ..never_seen
             },
             None,
         ),
         (
             "but not for ever",
-            Observation {
+            NodeLiveness {
                 silent_ms: 10_000,
-                ..fresh
+                ..never_seen
             },
             Some(Unreachable),
         ),
         (
             "a goodbye",
-            Observation {
+            NodeLiveness {
                 gossip: Left,
                 left: true,
                 ..DEAD
@@ -239,7 +243,7 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "a goodbye, and a newer session",
-            Observation {
+            NodeLiveness {
                 gossip: Left,
                 left: true,
                 ..ALIVE
@@ -248,7 +252,7 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "a goodbye of its earlier life",
-            Observation {
+            NodeLiveness {
                 gossip: Left,
                 left: false,
                 silent_ms: 0,
@@ -258,79 +262,96 @@ fn one_step_follows_from_state_and_signs() {
         ),
         (
             "a goodbye, and alive again",
-            Observation {
+            NodeLiveness {
                 gossip: Alive,
-                session: false,
+                has_session: false,
                 left: true,
                 ..DEAD
             },
             None,
         ),
     ];
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
     assert_eq!(group.node(1).state, Active);
-    for (name, seen, expected) in table {
-        assert_eq!(to(&group.plan_for(1, seen)), expected, "{name}");
+    for (name, liveness, expected) in table {
+        assert_eq!(
+            target_state(&group.plan_for(1, liveness)),
+            expected,
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn grace_and_reap_run_from_the_last_sign_of_life() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
     for step in group.plan_for(1, DEAD) {
         group.apply(step).expect("unreachable");
     }
     group.now += 60_000;
-    let recent = Observation {
+    let recent = NodeLiveness {
         silent_ms: 59_999,
         ..DEAD
     };
-    assert_eq!(to(&group.plan_for(1, recent)), None, "it spoke meanwhile");
-    assert_eq!(to(&group.plan_for(1, DEAD)), Some(NodeState::Down));
-    let new_leader = Observation {
-        seen: false,
+    assert_eq!(
+        target_state(&group.plan_for(1, recent)),
+        None,
+        "it spoke meanwhile"
+    );
+    assert_eq!(
+        target_state(&group.plan_for(1, DEAD)),
+        Some(NodeState::Down)
+    );
+    let new_leader = NodeLiveness {
+        ever_seen: false,
         silent_ms: 9_999,
         ..DEAD
     };
     assert_eq!(
-        to(&group.plan_for(1, new_leader)),
+        target_state(&group.plan_for(1, new_leader)),
         None,
         "it may be on its way"
     );
-    let settled = Observation {
+    let settled = NodeLiveness {
         silent_ms: 10_000,
         ..new_leader
     };
-    assert_eq!(to(&group.plan_for(1, settled)), Some(NodeState::Down));
+    assert_eq!(
+        target_state(&group.plan_for(1, settled)),
+        Some(NodeState::Down)
+    );
     for step in group.plan_for(1, DEAD) {
         group.apply(step).expect("down");
     }
-    assert_eq!(group.node(1).seat, Seat::Free);
+    assert_eq!(group.node(1).seat, SeatStatus::Free);
     // A gossip packet gives no seat back: it registers for that.
     assert_eq!(
-        to(&group.plan_for(
+        target_state(&group.plan_for(
             1,
-            Observation {
-                session: false,
+            NodeLiveness {
+                has_session: false,
                 ..ALIVE
             }
         )),
         None
     );
     group.now += 259_200_000 - 1;
-    assert_eq!(to(&group.plan_for(1, DEAD)), None);
+    assert_eq!(target_state(&group.plan_for(1, DEAD)), None);
     group.now += 1;
-    assert_eq!(to(&group.plan_for(1, DEAD)), Some(NodeState::Removed));
+    assert_eq!(
+        target_state(&group.plan_for(1, DEAD)),
+        Some(NodeState::Removed)
+    );
 }
 
 #[test]
-fn a_goodbye_that_comes_late_does_not_send_away_who_came_back() {
-    let mut group = Group::begun();
+fn a_delayed_leave_does_not_remove_a_node_that_has_returned() {
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
-    let left = Observation {
-        gossip: GossipView::Left,
+    let left = NodeLiveness {
+        gossip: GossipLiveness::Left,
         left: true,
         ..DEAD
     };
@@ -342,18 +363,18 @@ fn a_goodbye_that_comes_late_does_not_send_away_who_came_back() {
     group.now += 10;
     group.join(1).expect("back");
     for step in planned {
-        let answer = group.apply(step);
-        assert_eq!(answer, Err(Rejected::LeaseReplaced(id(1))));
+        let result = group.apply(step);
+        assert_eq!(result, Err(CommandError::LeaseReplaced(id(1))));
     }
     assert_eq!(group.node(1).state, NodeState::Active);
 }
 
 #[test]
-fn a_session_without_gossip_is_told_once_and_taken_back() {
-    let mut group = Group::begun();
+fn blocked_gossip_is_reported_once_and_later_cleared() {
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
-    let blocked = |blocked_ms| Observation {
-        gossip: GossipView::Down,
+    let blocked = |blocked_ms| NodeLiveness {
+        gossip: GossipLiveness::Down,
         blocked_ms,
         ..ALIVE
     };
@@ -379,54 +400,54 @@ fn a_session_without_gossip_is_told_once_and_taken_back() {
     for step in group.plan_for(1, ALIVE) {
         group.apply(step).expect("taken back");
     }
-    assert!(group.state.note(id(1)).is_none());
-    let told = group.state.events().map(|event| event.kind);
-    let told: Vec<_> = told.take(2).collect();
-    assert_eq!(told, [EventKind::GossipOpen, EventKind::GossipBlocked]);
+    assert!(group.state.gossip_blockage(id(1)).is_none());
+    let kinds = group.state.events().map(|event| event.kind);
+    let kinds: Vec<_> = kinds.take(2).collect();
+    assert_eq!(kinds, [EventKind::GossipOpen, EventKind::GossipBlocked]);
 }
 
 #[test]
-fn patience_grows_with_flaps_up_to_half_the_grace() {
-    let patience: Vec<_> = (0..12)
-        .map(|flaps| patience_ms(flaps, &settings()))
+fn the_flap_delay_grows_up_to_half_the_grace_period() {
+    let delays: Vec<_> = (0..12)
+        .map(|flaps| flap_delay_ms(flaps, &settings()))
         .collect();
     let expected = [0, 0, 0, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000];
-    assert_eq!(patience[..9], expected);
-    assert_eq!(patience_ms(u32::MAX, &settings()), 30_000);
+    assert_eq!(delays[..9], expected);
+    assert_eq!(flap_delay_ms(u32::MAX, &settings()), 30_000);
     let mut history = FlapHistory::default();
     for at in 0..100 {
-        history.note(at);
+        history.record(at);
     }
     assert_eq!(history.count(100), 32);
     assert_eq!(history.count(700_000), 0);
 }
 
 /// How many state changes a link makes that comes and goes for an hour of the group's time.
-fn writes_of_flapping(on_ms: u64, off_ms: u64) -> (usize, Group) {
-    let mut group = Group::begun();
+fn simulate_flapping(on_ms: u64, off_ms: u64) -> (usize, TestCluster) {
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
     let mut flaps = FlapHistory::default();
     let (mut writes, mut silent_ms) = (0, 0);
-    let began = group.now;
-    while group.now - began < 3_600_000 {
+    let start_ms = group.now;
+    while group.now - start_ms < 3_600_000 {
         group.now += 250;
-        let at = (group.now - began) % (on_ms + off_ms);
-        let alive = at < on_ms;
+        let cycle_offset_ms = (group.now - start_ms) % (on_ms + off_ms);
+        let alive = cycle_offset_ms < on_ms;
         silent_ms = if alive { 0 } else { silent_ms + 250 };
-        let seen = Observation {
-            session: alive,
+        let liveness = NodeLiveness {
+            has_session: alive,
             gossip: if alive {
-                GossipView::Alive
+                GossipLiveness::Alive
             } else {
-                GossipView::Down
+                GossipLiveness::Down
             },
             silent_ms,
             flaps: flaps.count(group.now),
             ..DEAD
         };
-        for step in group.plan_for(1, seen) {
-            if to(std::slice::from_ref(&step)) == Some(NodeState::Unreachable) {
-                flaps.note(group.now);
+        for step in group.plan_for(1, liveness) {
+            if target_state(std::slice::from_ref(&step)) == Some(NodeState::Unreachable) {
+                flaps.record(group.now);
             }
             group.apply(step).expect("a legal step");
             writes += 1;
@@ -438,12 +459,12 @@ fn writes_of_flapping(on_ms: u64, off_ms: u64) -> (usize, Group) {
 #[test]
 fn a_flapping_link_does_not_write_at_each_flap() {
     // 360 flaps of 5 s: four cycles go into the trail for ten minutes, then it counts as active all the time.
-    let (writes, group) = writes_of_flapping(5_000, 5_000);
+    let (writes, group) = simulate_flapping(5_000, 5_000);
     assert!((2..=70).contains(&writes), "{writes} writes");
     assert_eq!(group.node(1).state, NodeState::Active);
     // A link that is away for longer than the patience is told, at the pace of the patience.
-    let (writes, _) = writes_of_flapping(1_000, 40_000);
+    let (writes, _) = simulate_flapping(1_000, 40_000);
     assert!((100..=180).contains(&writes), "{writes} writes");
-    let (writes, _) = writes_of_flapping(60_000, 0);
+    let (writes, _) = simulate_flapping(60_000, 0);
     assert_eq!(writes, 0);
 }

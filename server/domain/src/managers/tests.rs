@@ -34,12 +34,12 @@ fn silent(n: u128, silent_ms: u64) -> ManagerObservation {
     }
 }
 
-fn plan(managers: Vec<ManagerObservation>) -> Option<ManagerStep> {
+fn plan(managers: Vec<ManagerObservation>) -> Option<MembershipStep> {
     let observed = GroupObservation {
         joint: false,
         managers,
     };
-    plan_managers(&observed, &ManagerSettings::default())
+    plan_managers(&observed, &AutopilotSettings::default())
 }
 
 #[test]
@@ -53,15 +53,15 @@ fn a_half_done_change_is_finished_before_anything_else() {
         joint: true,
         managers: vec![voter(1), learner(2, HOUR)],
     };
-    let step = plan_managers(&observed, &ManagerSettings::default());
-    assert_eq!(step, Some(ManagerStep::FinishJoint));
+    let step = plan_managers(&observed, &AutopilotSettings::default());
+    assert_eq!(step, Some(MembershipStep::FinishJoint));
 }
 
 #[test]
 fn a_learner_is_promoted_once_it_was_stable_for_ten_seconds() {
     assert_eq!(plan(vec![voter(1), learner(2, 9_999)]), None);
     let step = plan(vec![voter(1), learner(2, 10_000)]);
-    assert_eq!(step, Some(ManagerStep::Promote(Uuid::from_u128(2))));
+    assert_eq!(step, Some(MembershipStep::Promote(Uuid::from_u128(2))));
 }
 
 #[test]
@@ -69,9 +69,12 @@ fn a_dead_voter_goes_only_while_three_remain() {
     let dead = silent(4, 25 * HOUR);
     assert_eq!(plan(vec![voter(1), voter(2), dead.clone()]), None);
     let step = plan(vec![voter(1), voter(2), voter(3), dead]);
-    assert!(matches!(step, Some(ManagerStep::Remove { id, .. }) if id == Uuid::from_u128(4)));
-    let young = silent(4, 23 * HOUR);
-    assert_eq!(plan(vec![voter(1), voter(2), voter(3), young]), None);
+    assert!(matches!(step, Some(MembershipStep::Remove { id, .. }) if id == Uuid::from_u128(4)));
+    let recently_silent = silent(4, 23 * HOUR);
+    assert_eq!(
+        plan(vec![voter(1), voter(2), voter(3), recently_silent]),
+        None
+    );
 }
 
 #[test]
@@ -84,7 +87,7 @@ fn nothing_is_removed_where_the_rest_would_have_no_majority() {
     ];
     let step = plan(managers);
     assert!(
-        matches!(step, Some(ManagerStep::Remove { .. })),
+        matches!(step, Some(MembershipStep::Remove { .. })),
         "two of the three that remain answer: {step:?}"
     );
     let managers = vec![
@@ -97,31 +100,32 @@ fn nothing_is_removed_where_the_rest_would_have_no_majority() {
 }
 
 #[test]
-fn a_newcomer_that_has_not_answered_yet_does_not_give_way_to_who_was_there_before() {
-    let mut newer = silent(9, 500);
-    newer.voter = false;
-    newer.raft_address = voter(1).raft_address;
-    assert_eq!(plan(vec![voter(1), voter(2), voter(3), newer]), None);
+fn a_new_learner_not_yet_reached_is_not_removed_in_favour_of_its_predecessor() {
+    let mut successor = silent(9, 500);
+    successor.voter = false;
+    successor.raft_address = voter(1).raft_address;
+    assert_eq!(plan(vec![voter(1), voter(2), voter(3), successor]), None);
 }
 
 #[test]
-fn a_manager_whose_address_another_has_taken_goes_before_that_one_votes() {
-    let mut gone = silent(1, 3_000);
-    gone.raft_address = "m9:7001".into();
-    let with =
-        |gone: &ManagerObservation, newer| plan(vec![gone.clone(), voter(2), voter(3), newer]);
-    assert_eq!(with(&gone, learner(9, 9_999)), None);
-    let just_gone = ManagerObservation {
-        silent_ms: 2_999,
-        ..gone.clone()
+fn a_replaced_manager_is_removed_before_its_successor_is_promoted() {
+    let mut replaced = silent(1, 3_000);
+    replaced.raft_address = "m9:7001".into();
+    let plan_with = |replaced: &ManagerObservation, successor| {
+        plan(vec![replaced.clone(), voter(2), voter(3), successor])
     };
-    assert_eq!(with(&just_gone, learner(9, HOUR)), None);
-    let step = with(&gone, learner(9, HOUR));
-    assert_eq!(step, with(&gone, voter(9)));
-    let Some(ManagerStep::Remove { id, reason }) = step else {
+    assert_eq!(plan_with(&replaced, learner(9, 9_999)), None);
+    let just_replaced = ManagerObservation {
+        silent_ms: 2_999,
+        ..replaced.clone()
+    };
+    assert_eq!(plan_with(&just_replaced, learner(9, HOUR)), None);
+    let step = plan_with(&replaced, learner(9, HOUR));
+    assert_eq!(step, plan_with(&replaced, voter(9)));
+    let Some(MembershipStep::Remove { id, reason }) = step else {
         panic!("it is removed: {step:?}");
     };
-    assert_eq!(id, gone.id);
+    assert_eq!(id, replaced.id);
     assert!(reason.contains("m9:7001"), "{reason}");
 }
 
@@ -130,12 +134,12 @@ fn new_addresses_are_written_into_the_membership() {
     let mut moved = voter(2);
     moved.moved = true;
     let step = plan(vec![voter(1), moved, voter(3)]);
-    assert_eq!(step, Some(ManagerStep::Move(Uuid::from_u128(2))));
+    assert_eq!(step, Some(MembershipStep::Move(Uuid::from_u128(2))));
 }
 
 proptest! {
     #[test]
-    fn a_removal_always_leaves_a_majority_that_answers(
+    fn a_removal_always_leaves_a_reachable_majority(
         members in proptest::collection::vec((any::<bool>(), any::<bool>(), 0u64..100), 1..8)
     ) {
         let managers: Vec<_> = members
@@ -149,11 +153,11 @@ proptest! {
                 ..voter(n as u128)
             })
             .collect();
-        if let Some(ManagerStep::Remove { id, .. }) = plan(managers.clone()) {
+        if let Some(MembershipStep::Remove { id, .. }) = plan(managers.clone()) {
             let rest: Vec<_> = managers.iter().filter(|it| it.voter && it.id != id).collect();
             let was_voter = managers.iter().any(|it| it.voter && it.id == id);
-            let answers = rest.iter().filter(|it| it.reachable).count();
-            prop_assert!(!was_voter || (rest.len() >= 3 && answers > rest.len() / 2));
+            let reachable_voters = rest.iter().filter(|it| it.reachable).count();
+            prop_assert!(!was_voter || (rest.len() >= 3 && reachable_voters > rest.len() / 2));
         }
     }
 }

@@ -2,35 +2,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::judge::{Case, Judgement, judge, total_requests};
+use super::judge::{JudgeInput, RolloutJudgement, judge, total_requests};
 use super::planner::MAX_STALL_MS;
-use super::{Culprit, History, Impact, Rollout};
-use crate::series::Packed;
-use crate::{ClusterState, Event, EventKind, LiveSample, Millis, NodeId, NodeState, SampleStream};
+use super::{ChangeImpact, NodeRef, Rollout, TrafficHistory};
+use crate::series::PackedWindow;
+use crate::{
+    ClusterEvent, ClusterState, EventKind, LiveSample, Millis, NodeId, NodeState, SampleStreamId,
+};
 
 /// A node whose samples are this far from the leader's clock is not waited for. A sample may take a minute.
 const MAX_LAG_MS: u64 = 90_000;
 /// Covers the time between a goodbye and the end of a drain, and the offset between clocks.
-const GOODBYE_SLACK_MS: u64 = 60_000;
+const LEAVE_SLACK_MS: u64 = 60_000;
 /// A window is kept in intervals, so that a burst can be told from a lasting difference. They double in length when they get too many.
 const FIRST_INTERVAL_MS: u64 = 10_000;
 const MAX_INTERVALS: usize = 48;
 
 /// Requests of one side.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tally {
-    pub all: Packed,
+pub(super) struct SideStatistics {
+    pub all: PackedWindow,
     /// Without the warm-up.
-    pub warm: Packed,
+    pub warm: PackedWindow,
 }
 
-impl Tally {
+impl SideStatistics {
     fn add(&mut self, other: &Self) {
-        for (sum, more) in [(&mut self.all, &other.all), (&mut self.warm, &other.warm)] {
+        for (sum, addition) in [(&mut self.all, &other.all), (&mut self.warm, &other.warm)] {
             if sum.is_empty() {
-                sum.clone_from(more);
-            } else if !more.is_empty() {
-                *sum = sum.merge(more);
+                sum.clone_from(addition);
+            } else if !addition.is_empty() {
+                *sum = sum.merge(addition);
             }
         }
     }
@@ -38,12 +40,12 @@ impl Tally {
 
 /// Both sides over the same time.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Interval {
-    pub old: Tally,
-    pub new: Tally,
+pub(super) struct ComparisonInterval {
+    pub old: SideStatistics,
+    pub new: SideStatistics,
 }
 
-impl Interval {
+impl ComparisonInterval {
     fn add(&mut self, other: &Self) {
         self.old.add(&other.old);
         self.new.add(&other.new);
@@ -53,7 +55,7 @@ impl Interval {
 /// One node's totals in the window.
 #[derive(Clone, Debug)]
 pub(super) struct NodeObservation {
-    pub node: Culprit,
+    pub node: NodeRef,
     pub is_new: bool,
     /// It is in the batch at work, and had requests before.
     pub expects_traffic: bool,
@@ -67,7 +69,7 @@ pub(super) struct NodeObservation {
     /// Samples of a switched node must name this order or a later one.
     generation: u64,
     /// The run of the node program that reported last, and the end of its last sample.
-    run: Option<(SampleStream, Millis)>,
+    run: Option<(SampleStreamId, Millis)>,
     reported_until_ms: Millis,
 }
 
@@ -75,7 +77,7 @@ pub(super) struct NodeObservation {
 #[derive(Clone, Copy, Debug)]
 pub struct ReportedSample<'a> {
     pub node_id: NodeId,
-    pub stream: SampleStream,
+    pub stream: SampleStreamId,
     pub sample: &'a LiveSample,
     /// The generation that served throughout the sample; nodes of the first release name none.
     pub generation: Option<u64>,
@@ -83,7 +85,7 @@ pub struct ReportedSample<'a> {
 
 /// See the module.
 #[derive(Clone, Debug)]
-pub struct Evidence {
+pub struct RolloutEvidence {
     /// The rollout and the window that it is for.
     window: (u64, Millis),
     since_ms: Millis,
@@ -93,15 +95,15 @@ pub struct Evidence {
     nodes: BTreeMap<NodeId, NodeObservation>,
     /// By the second in which samples end, until all nodes have reported so far. A backend that begins to fail must not count against
     /// the node that reports first.
-    waiting: BTreeMap<u64, Interval>,
+    pending: BTreeMap<u64, ComparisonInterval>,
     /// By their end, in multiples of `interval_ms`.
-    intervals: BTreeMap<u64, Interval>,
+    intervals: BTreeMap<u64, ComparisonInterval>,
     interval_ms: u64,
 }
 
-impl Evidence {
+impl RolloutEvidence {
     /// For the rollout's present window, as far as this leader sees it.
-    pub fn begin(state: &ClusterState, rollout: &Rollout, leading_since_ms: Millis) -> Self {
+    pub fn new(state: &ClusterState, rollout: &Rollout, leading_since_ms: Millis) -> Self {
         let since_ms = rollout.since_ms.max(leading_since_ms);
         let mut evidence = Self {
             window: (rollout.id, rollout.since_ms),
@@ -109,25 +111,25 @@ impl Evidence {
             warm_from_ms: rollout.warm_from_ms(state),
             until_ms: since_ms,
             nodes: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            pending: BTreeMap::new(),
             intervals: BTreeMap::new(),
             interval_ms: FIRST_INTERVAL_MS,
         };
-        evidence.admit(state, rollout, since_ms);
+        evidence.track_new_nodes(state, rollout, since_ms);
         evidence
     }
 
     /// Collects samples from the nodes that are not known yet. Nodes join during a window, and may be its only old ones. Those that
     /// join after completion have the change.
-    pub fn admit(&mut self, state: &ClusterState, rollout: &Rollout, now: Millis) {
+    pub fn track_new_nodes(&mut self, state: &ClusterState, rollout: &Rollout, now: Millis) {
         let batches = rollout.batches.iter().enumerate();
-        let members = batches.flat_map(|(at, batch)| batch.members().map(move |it| (at, it)));
-        for (at, member) in members {
+        let members = batches.flat_map(|(index, batch)| batch.members().map(move |it| (index, it)));
+        for (index, member) in members {
             (self.nodes.entry(member.id)).or_insert_with(|| NodeObservation {
                 is_new: member.ordered.is_some(),
-                expects_traffic: at == rollout.at && member.had_traffic,
+                expects_traffic: index == rollout.batch_index && member.had_traffic,
                 generation: member.ordered.map_or(0, |(generation, _)| generation),
-                ..NodeObservation::new(member.culprit(), now)
+                ..NodeObservation::new(member.node_ref(), now)
             });
         }
         let nodes = state.nodes_of(&rollout.fleet);
@@ -135,7 +137,7 @@ impl Evidence {
             let (id, name) = (node.id, &node.name);
             let observe = || {
                 NodeObservation::new(
-                    Culprit {
+                    NodeRef {
                         id,
                         name: name.clone(),
                     },
@@ -153,8 +155,8 @@ impl Evidence {
 
     /// Takes one sample, once.
     pub fn add(&mut self, state: &ClusterState, reported: ReportedSample<'_>, now: Millis) {
-        let (start_ms, counted) = (reported.sample.start_ms, &reported.sample.packed);
-        let header = counted.header();
+        let (start_ms, packed) = (reported.sample.start_ms, &reported.sample.packed);
+        let header = packed.header();
         let end_ms = start_ms + header.covered_ms;
         let Some(node) = self.nodes.get_mut(&reported.node_id) else {
             return;
@@ -163,7 +165,8 @@ impl Evidence {
             return;
         }
         node.reported_until_ms = end_ms;
-        node.crashes += u64::from(node.note_run(state, reported.stream, end_ms)) + header.restarts;
+        node.crashes +=
+            u64::from(node.detect_crash(state, reported.stream, end_ms)) + header.restarts;
         let is_outdated = reported.generation.is_some_and(|it| it < node.generation);
         if start_ms < self.since_ms || is_outdated {
             return;
@@ -173,39 +176,39 @@ impl Evidence {
         }
         node.covered_ms += header.covered_ms;
         node.memory_bytes = header.memory_bytes;
-        let requests = total_requests(counted);
+        let requests = total_requests(packed);
         node.requests += requests;
         node.idle_ms = if requests == 0 {
             node.idle_ms + header.covered_ms
         } else {
             0
         };
-        let mut tally = Tally {
-            all: counted.clone(),
-            warm: Packed::default(),
+        let mut statistics = SideStatistics {
+            all: packed.clone(),
+            warm: PackedWindow::default(),
         };
         if start_ms >= self.warm_from_ms {
-            tally.warm = counted.clone();
+            statistics.warm = packed.clone();
         }
-        let interval = self.waiting.entry(end_ms / 1_000).or_default();
+        let interval = self.pending.entry(end_ms / 1_000).or_default();
         if node.is_new {
-            interval.new.add(&tally);
+            interval.new.add(&statistics);
         } else {
-            interval.old.add(&tally);
+            interval.old.add(&statistics);
         }
     }
 
     /// Counts the time that all living nodes have reported. False when there is nothing new.
     pub fn advance(&mut self, state: &ClusterState, now: Millis) -> bool {
-        let living = self.nodes.values().filter(|it| it.is_awaited(state, now));
-        let reported = living.map(|it| it.reported_until_ms);
+        let awaited = self.nodes.values().filter(|it| it.is_awaited(state, now));
+        let reported = awaited.map(|it| it.reported_until_ms);
         let until_ms = reported.filter(|until| until + MAX_LAG_MS >= now).min();
         let Some(until_ms) = until_ms.filter(|until| *until > self.until_ms) else {
             return false;
         };
         self.until_ms = until_ms;
-        let later = self.waiting.split_off(&(until_ms / 1_000 + 1));
-        for (second, interval) in std::mem::replace(&mut self.waiting, later) {
+        let later = self.pending.split_off(&(until_ms / 1_000 + 1));
+        for (second, interval) in std::mem::replace(&mut self.pending, later) {
             let end = (second * 1_000).div_ceil(self.interval_ms);
             self.intervals.entry(end).or_default().add(&interval);
         }
@@ -224,15 +227,15 @@ impl Evidence {
         &self,
         state: &ClusterState,
         rollout: &Rollout,
-        history: &History,
-        impact: &Impact,
-    ) -> Judgement {
+        history: &TrafficHistory,
+        impact: &ChangeImpact,
+    ) -> RolloutJudgement {
         let members: BTreeSet<_> = rollout.members().map(|it| it.id).collect();
         let nodes = self.nodes.values();
         let nodes = nodes.filter(|it| rollout.is_watched() || members.contains(&it.node.id));
         let (new_nodes, old_nodes): (Vec<_>, Vec<_>) = nodes.partition(|it| it.is_new);
         let compared = self.intervals.values().filter(|it| !it.new.all.is_empty());
-        judge(&Case {
+        judge(&JudgeInput {
             state,
             rollout,
             options: state.judge_options(rollout),
@@ -250,7 +253,7 @@ impl Evidence {
 
 impl NodeObservation {
     /// For a node that has the change.
-    fn new(node: Culprit, now: Millis) -> Self {
+    fn new(node: NodeRef, now: Millis) -> Self {
         Self {
             node,
             is_new: true,
@@ -277,13 +280,18 @@ impl NodeObservation {
     }
 
     /// Whether the node program has crashed. The embedded gateway crashes with it, so only a new stream without a goodbye shows that.
-    fn note_run(&mut self, state: &ClusterState, stream: SampleStream, end_ms: Millis) -> bool {
+    fn detect_crash(
+        &mut self,
+        state: &ClusterState,
+        stream: SampleStreamId,
+        end_ms: Millis,
+    ) -> bool {
         let previous = self.run.replace((stream, end_ms));
         let Some((_, last_sample_ms)) = previous.filter(|it| it.0 != stream) else {
             return false;
         };
         // A stopping node takes its last sample about when it says goodbye.
-        let recent = |it: &&Event| it.time_ms + GOODBYE_SLACK_MS >= last_sample_ms;
+        let recent = |it: &&ClusterEvent| it.time_ms + LEAVE_SLACK_MS >= last_sample_ms;
         let mut events = state.events().take_while(recent);
         !events.any(|it| it.kind == EventKind::NodeRemoved && it.subject_id == Some(self.node.id.0))
     }

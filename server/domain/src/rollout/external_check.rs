@@ -4,17 +4,17 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::{JudgeSettings, Reason, Rollout};
+use super::{JudgeSettings, Rollout, RolloutReason};
 use crate::{ClusterState, Millis};
 
 /// Of one fleet.
 pub const MAX_EXTERNAL_CHECKS: usize = 20;
 /// One failed or lost request decides nothing.
-const REPEATS_THAT_COUNT: u32 = 2;
+const FAILURE_THRESHOLD: u32 = 2;
 
 /// The part of a fleet's policy that instructs the judge.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct FleetJudge {
+pub struct FleetJudgeConfig {
     pub settings: JudgeSettings,
     /// By name.
     pub checks: BTreeMap<String, ExternalCheck>,
@@ -24,7 +24,7 @@ pub struct FleetJudge {
 pub struct ExternalCheck {
     pub url: String,
     pub kind: CheckKind,
-    pub authorization: Option<Credential>,
+    pub authorization: Option<CheckCredential>,
     /// The authorities to trust instead of the machine's.
     pub ca_pem: Option<String>,
 }
@@ -43,9 +43,9 @@ pub enum CheckKind {
 
 /// The value of an `Authorization` header, which no log shows.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Credential(pub String);
+pub struct CheckCredential(pub String);
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for CheckCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(hidden)")
     }
@@ -65,7 +65,7 @@ pub struct CheckResult {
     pub outcome: CheckOutcome,
     /// The value or the error, for people.
     pub text: String,
-    pub asked_ms: Millis,
+    pub requested_ms: Millis,
     /// The failures since it last passed, and the missing results.
     failures: u32,
     missing: u32,
@@ -76,7 +76,7 @@ impl CheckResult {
         previous: Option<&Self>,
         outcome: CheckOutcome,
         text: String,
-        asked_ms: Millis,
+        requested_ms: Millis,
     ) -> Self {
         let (failures, missing) = previous.map_or((0, 0), |it| (it.failures, it.missing));
         let (failures, missing) = match outcome {
@@ -87,7 +87,7 @@ impl CheckResult {
         Self {
             outcome,
             text,
-            asked_ms,
+            requested_ms,
             failures,
             missing,
         }
@@ -102,8 +102,8 @@ pub(super) enum CheckStatus {
     /// Each has passed, but not all of them that late.
     Passing,
     Pending,
-    Unreachable(Reason),
-    Failed(Reason),
+    Unreachable(RolloutReason),
+    Failed(RolloutReason),
 }
 
 /// A finding that an operator has accepted counts as passed.
@@ -119,14 +119,23 @@ pub(super) fn check_status(
         };
         let (name, text) = (name.clone(), result.text.clone());
         let (reason, repeats) = match result.outcome {
-            CheckOutcome::Passed if result.asked_ms >= window_end_ms => return CheckStatus::Passed,
+            CheckOutcome::Passed if result.requested_ms >= window_end_ms => {
+                return CheckStatus::Passed;
+            }
             CheckOutcome::Passed => return CheckStatus::Passing,
-            CheckOutcome::Failed => (Reason::CheckFailed { name, text }, result.failures),
-            CheckOutcome::Unreachable => (Reason::CheckUnreachable { name, text }, result.missing),
+            CheckOutcome::Failed => (RolloutReason::CheckFailed { name, text }, result.failures),
+            CheckOutcome::Unreachable => (
+                RolloutReason::CheckUnreachable { name, text },
+                result.missing,
+            ),
         };
-        if rollout.accepted.iter().any(|it| it.is_like(&reason)) {
+        if rollout
+            .accepted
+            .iter()
+            .any(|it| it.is_same_finding(&reason))
+        {
             CheckStatus::Passed
-        } else if repeats < REPEATS_THAT_COUNT {
+        } else if repeats < FAILURE_THRESHOLD {
             CheckStatus::Pending
         } else if result.outcome == CheckOutcome::Failed {
             CheckStatus::Failed(reason)

@@ -8,11 +8,13 @@ use std::ops::Range;
 
 use super::batches::ZONE;
 use super::judge::total_requests;
-use super::{Batch, Phase, Rollout};
-use crate::series::{HOUR_MS, LiveSteps, MINUTE_MS, Packed, SeriesKey, Tier, floor};
+use super::{Rollout, RolloutBatch, RolloutPhase};
+use crate::series::{
+    HOUR_MS, LiveSteps, MINUTE_MS, PackedWindow, SeriesKey, WindowTier, align_down,
+};
 use crate::{ClusterState, Millis, NodeId};
 
-const USUAL_MINUTES: usize = 10;
+const DEFAULT_MINUTES: usize = 10;
 /// With fewer requests than this, older minutes are added for as long as the state has them by node.
 const ENOUGH_REQUESTS: u64 = 1_000;
 const MAX_MINUTES: u64 = 60;
@@ -21,7 +23,7 @@ const SETTLE_MS: u64 = 2_000;
 /// A shorter period may hold no whole sample.
 const MIN_OWN_PAST_MS: u64 = 25_000;
 /// How many nodes of its zone are asked for the past that a new node lacks.
-const MAX_STAND_INS: usize = 5;
+const MAX_SUBSTITUTES: usize = 5;
 /// Each batch reads the nodes of the earlier ones again. Beyond this many, the past of the old nodes stays unknown.
 const MAX_REREAD_NODES: usize = 100;
 
@@ -38,9 +40,9 @@ pub(super) struct NodeHistory {
 
 /// The past of one rollout's switched nodes. It grows batch by batch, because the state keeps the details for only an hour.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct TrafficHistory {
     /// The switched nodes together, minute by minute, the last one before each switch first.
-    pub(super) minutes: Vec<Packed>,
+    pub(super) minutes: Vec<PackedWindow>,
     /// Whether the whole fleet stands in for nodes that have no past.
     pub(super) is_borrowed: bool,
     /// Whether it includes earlier versions, and so can only show how the switched nodes differ from the others.
@@ -49,31 +51,31 @@ pub struct History {
     pub(super) follows_failed_attempt: bool,
     pub(super) nodes: BTreeMap<NodeId, NodeHistory>,
     /// The whole fleet before the latest batch, and the part of all switched nodes in it. The difference is the old nodes.
-    pub(super) fleet: Packed,
-    pub(super) switched: Packed,
+    pub(super) fleet: PackedWindow,
+    pub(super) switched: PackedWindow,
     /// The fleet's day before the rollout, with whatever versions, for endpoints that are rarely called.
-    pub(super) day: Option<Packed>,
+    pub(super) day: Option<PackedWindow>,
 }
 
-struct Reader<'a> {
+struct HistoryReader<'a> {
     state: &'a ClusterState,
     rollout: &'a Rollout,
     live: Option<&'a LiveSteps>,
 }
 
 /// The times that count as the past.
-struct Periods {
+struct BaselinePeriods {
     ranges: Vec<Range<Millis>>,
     spans_versions: bool,
 }
 
 /// A minute, and the parts of it that count.
-struct Minute {
+struct BaselineMinute {
     start_ms: Millis,
     parts: Vec<Range<Millis>>,
 }
 
-impl History {
+impl TrafficHistory {
     /// Adds the nodes that have switched since the last call.
     pub fn update(&mut self, state: &ClusterState, rollout: &Rollout, live: Option<&LiveSteps>) {
         let switched = rollout.members().filter(|it| it.ordered.is_some());
@@ -84,7 +86,7 @@ impl History {
                 ..Self::default()
             };
         }
-        let reader = Reader {
+        let reader = HistoryReader {
             state,
             rollout,
             live,
@@ -95,7 +97,7 @@ impl History {
         }
     }
 
-    fn add_batch(&mut self, reader: &Reader<'_>, batch: &Batch) {
+    fn add_batch(&mut self, reader: &HistoryReader<'_>, batch: &RolloutBatch) {
         let added = batch
             .members()
             .filter(|it| !self.nodes.contains_key(&it.id));
@@ -126,13 +128,13 @@ impl History {
             let windows = reader.windows(&minutes, Some(id));
             let totals = NodeHistory {
                 was_idle: reader.was_idle(id, ordered_ms),
-                ..NodeHistory::of(&windows)
+                ..NodeHistory::from_windows(&windows)
             };
             self.nodes.insert(id, totals);
             self.follows_failed_attempt |= attempted.contains(&id);
             if totals.requests > 0 {
                 merge_each(&mut own, &windows);
-            } else if let Some(windows) = reader.stand_in(&borrowed_minutes, id) {
+            } else if let Some(windows) = reader.substitute_history(&borrowed_minutes, id) {
                 merge_each(&mut borrowed, &windows);
             } else {
                 needs_fleet = true;
@@ -157,7 +159,7 @@ impl History {
 }
 
 impl NodeHistory {
-    fn of(windows: &[Packed]) -> Self {
+    fn from_windows(windows: &[PackedWindow]) -> Self {
         windows.iter().fold(Self::default(), |sum, window| {
             let header = window.header();
             Self {
@@ -171,13 +173,13 @@ impl NodeHistory {
     }
 }
 
-impl Reader<'_> {
+impl HistoryReader<'_> {
     fn nodes_of_failed_attempts(&self) -> BTreeSet<NodeId> {
         let earlier = self
             .state
             .rollouts(&self.rollout.fleet)
             .filter(|it| it.id < self.rollout.id);
-        let failed = earlier.take_while(|it| it.phase != Phase::Complete);
+        let failed = earlier.take_while(|it| it.phase != RolloutPhase::Complete);
         let members = failed.flat_map(|it| &it.batches).flat_map(|it| &it.members);
         members
             .filter(|it| it.ordered.is_some())
@@ -186,17 +188,17 @@ impl Reader<'_> {
     }
 
     fn was_idle(&self, id: NodeId, at_ms: Millis) -> bool {
-        let samples = self.state.recent(id).into_iter().flatten();
+        let samples = self.state.recent_samples(id).into_iter().flatten();
         let last = samples.rev().find(|it| it.end_ms <= at_ms);
         last.is_some_and(|it| it.requests == 0)
     }
 
     /// Newest first.
-    fn minutes(&self, until_ms: Millis) -> Vec<Minute> {
+    fn minutes(&self, until_ms: Millis) -> Vec<BaselineMinute> {
         let periods = self.periods(until_ms).ranges;
         let (mut minutes, mut requests) = (Vec::new(), 0);
         for age in 0..MAX_MINUTES {
-            let start_ms = floor(until_ms, MINUTE_MS).saturating_sub(age * MINUTE_MS);
+            let start_ms = align_down(until_ms, MINUTE_MS).saturating_sub(age * MINUTE_MS);
             let clip =
                 |it: &Range<Millis>| it.start.max(start_ms)..it.end.min(start_ms + MINUTE_MS);
             let parts = periods.iter().map(clip).filter(|it| !it.is_empty());
@@ -204,10 +206,10 @@ impl Reader<'_> {
             if parts.is_empty() {
                 continue;
             }
-            let minute = Minute { start_ms, parts };
+            let minute = BaselineMinute { start_ms, parts };
             requests += total_requests(&self.window(&minute, None));
             minutes.push(minute);
-            if minutes.len() > USUAL_MINUTES && requests >= ENOUGH_REQUESTS {
+            if minutes.len() > DEFAULT_MINUTES && requests >= ENOUGH_REQUESTS {
                 break;
             }
         }
@@ -216,7 +218,7 @@ impl Reader<'_> {
 
     /// From the last change that reached all nodes, without the attempts that failed or were replaced. Right after that change, the
     /// versions before it count too: they still show a node's zone and clients.
-    fn periods(&self, until_ms: Millis) -> Periods {
+    fn periods(&self, until_ms: Millis) -> BaselinePeriods {
         let (state, fleet) = (self.state, &self.rollout.fleet);
         let serving = state.version(fleet, self.rollout.from);
         let first_ms = serving.filter(|it| it.number > 1);
@@ -230,7 +232,7 @@ impl Reader<'_> {
             let Some(last_order_ms) = orders.max() else {
                 continue;
             };
-            if rollout.phase == Phase::Complete {
+            if rollout.phase == RolloutPhase::Complete {
                 serving_since_ms = serving_since_ms.max(last_order_ms + SETTLE_MS);
             } else {
                 periods.push(start_ms..rollout.started_ms);
@@ -242,7 +244,7 @@ impl Reader<'_> {
         let own: Vec<_> = periods.iter().map(clip).collect();
         let has_old_nodes = self.rollout.batches.len() > 1;
         let spans_versions = !own.iter().any(|it| self.has_samples(it)) && has_old_nodes;
-        Periods {
+        BaselinePeriods {
             ranges: if spans_versions { periods } else { own },
             spans_versions,
         }
@@ -256,55 +258,59 @@ impl Reader<'_> {
     }
 
     /// Of one node, or of the fleet.
-    fn window(&self, minute: &Minute, node: Option<NodeId>) -> Packed {
+    fn window(&self, minute: &BaselineMinute, node: Option<NodeId>) -> PackedWindow {
         let (start_ms, fleet) = (minute.start_ms, &self.rollout.fleet);
         if minute.parts.iter().any(|it| it.end - it.start == MINUTE_MS) {
             let key = match node {
-                Some(id) => SeriesKey::of_node(Tier::NodeDetail, start_ms, fleet, id),
-                None => SeriesKey::of_fleet(Tier::FleetMinute, start_ms, fleet),
+                Some(id) => SeriesKey::for_node(WindowTier::NodeDetail, start_ms, fleet, id),
+                None => SeriesKey::for_fleet(WindowTier::FleetMinute, start_ms, fleet),
             };
             return self.state.series(&key).unwrap_or_default();
         }
         let parts = minute.parts.iter();
-        let parts = parts.filter_map(|part| Some(self.live?.within(part, node)));
+        let parts = parts.filter_map(|part| Some(self.live?.sum_in_period(part, node)));
         merge_all(&parts.collect::<Vec<_>>())
     }
 
-    fn windows(&self, minutes: &[Minute], node: Option<NodeId>) -> Vec<Packed> {
+    fn windows(&self, minutes: &[BaselineMinute], node: Option<NodeId>) -> Vec<PackedWindow> {
         minutes.iter().map(|it| self.window(it, node)).collect()
     }
 
     /// The past of another node in the same zone.
-    fn stand_in(&self, minutes: &[Minute], id: NodeId) -> Option<Vec<Packed>> {
+    fn substitute_history(
+        &self,
+        minutes: &[BaselineMinute],
+        id: NodeId,
+    ) -> Option<Vec<PackedWindow>> {
         let zone = self.state.label(id, ZONE)?;
         let nodes = self.state.nodes_of(&self.rollout.fleet);
         let peers = nodes.filter(|it| it.id != id && self.state.label(it.id, ZONE) == Some(zone));
-        let pasts = peers.map(|it| self.windows(minutes, Some(it.id)));
-        let mut pasts = pasts.take(MAX_STAND_INS);
-        pasts.find(|it| NodeHistory::of(it).requests > 0)
+        let histories = peers.map(|it| self.windows(minutes, Some(it.id)));
+        let mut histories = histories.take(MAX_SUBSTITUTES);
+        histories.find(|it| NodeHistory::from_windows(it).requests > 0)
     }
 
-    fn day(&self) -> Packed {
-        let end_ms = floor(self.rollout.started_ms, MINUTE_MS);
+    fn day(&self) -> PackedWindow {
+        let end_ms = align_down(self.rollout.started_ms, MINUTE_MS);
         // The previous hour may not be folded yet.
-        let minutes_from = floor(end_ms, HOUR_MS).saturating_sub(HOUR_MS);
+        let minutes_from = align_down(end_ms, HOUR_MS).saturating_sub(HOUR_MS);
         let minutes = (minutes_from..end_ms).step_by(MINUTE_MS as usize);
         let hours = (1..=23).filter_map(|age| minutes_from.checked_sub(age * HOUR_MS));
-        let starts = minutes.map(|it| (Tier::FleetMinute, it));
-        let keys = (starts.chain(hours.map(|it| (Tier::FleetHour, it))))
-            .map(|(tier, start_ms)| SeriesKey::of_fleet(tier, start_ms, &self.rollout.fleet));
+        let starts = minutes.map(|it| (WindowTier::FleetMinute, it));
+        let keys = (starts.chain(hours.map(|it| (WindowTier::FleetHour, it))))
+            .map(|(tier, start_ms)| SeriesKey::for_fleet(tier, start_ms, &self.rollout.fleet));
         let windows = keys.filter_map(|key| self.state.series(&key));
         merge_all(&windows.collect::<Vec<_>>())
     }
 }
 
-fn merge_all(windows: &[Packed]) -> Packed {
+fn merge_all(windows: &[PackedWindow]) -> PackedWindow {
     let filled = windows.iter().filter(|it| !it.is_empty());
-    filled.fold(Packed::default(), |all, it| all.merge(it))
+    filled.fold(PackedWindow::default(), |all, it| all.merge(it))
 }
 
-fn merge_each(sums: &mut Vec<Packed>, windows: &[Packed]) {
-    sums.resize(sums.len().max(windows.len()), Packed::default());
+fn merge_each(sums: &mut Vec<PackedWindow>, windows: &[PackedWindow]) {
+    sums.resize(sums.len().max(windows.len()), PackedWindow::default());
     for (sum, window) in sums.iter_mut().zip(windows) {
         if !window.is_empty() {
             *sum = sum.merge(window);

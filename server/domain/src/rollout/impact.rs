@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// By path and method. The default knows no endpoint, and so assumes that anything may have changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Impact(pub BTreeMap<(String, String), EndpointImpact>);
+pub struct ChangeImpact(pub BTreeMap<(String, String), EndpointImpact>);
 
 /// The default is an endpoint that the change does not touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct EndpointImpact {
     /// Those of them that it did not call before.
     pub added_backends: Vec<String>,
     /// The path under which the other version serves the same requests, so that the judge compares like with like.
-    pub also_counts_for: Option<String>,
+    pub alias_path: Option<String>,
 }
 
 pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
@@ -56,11 +56,11 @@ pub(super) static UNKNOWN_IMPACT: EndpointImpact = EndpointImpact {
     backends: Vec::new(),
     former_backends: Vec::new(),
     added_backends: Vec::new(),
-    also_counts_for: None,
+    alias_path: None,
 };
 
-impl Impact {
-    pub(super) fn of(&self, path: &str, method: &str) -> &EndpointImpact {
+impl ChangeImpact {
+    pub(super) fn for_endpoint(&self, path: &str, method: &str) -> &EndpointImpact {
         let exact = self.0.get(&(path.into(), method.into()));
         // Requests without a route come with any method.
         let any_method = || self.0.get(&(path.into(), String::new()));
@@ -72,7 +72,7 @@ impl Impact {
         let aliases = self.0.iter().filter_map(|((path, method), impact)| {
             Some((
                 (path.as_str(), method.as_str()),
-                impact.also_counts_for.as_deref()?,
+                impact.alias_path.as_deref()?,
             ))
         });
         aliases.collect()
@@ -83,8 +83,8 @@ impl Impact {
         let mut callers = BTreeMap::<_, Vec<_>>::new();
         for ((path, method), impact) in &self.0 {
             for pattern in &impact.backends {
-                let of_backend = callers.entry(backend_key(pattern)).or_default();
-                of_backend.push((path.as_str(), method.as_str()));
+                let backend_callers = callers.entry(backend_key(pattern)).or_default();
+                backend_callers.push((path.as_str(), method.as_str()));
             }
         }
         callers

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::policy::{MAX_S, PolicyError, wrong};
+use super::policy::{MAX_DURATION_S, PolicyError, invalid_value};
 
 /// The feature level that brought these options, external checks, and canaries chosen by name or label.
 pub const JUDGE_LEVEL: u32 = 12;
@@ -36,7 +36,7 @@ pub struct JudgeSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JudgeOptions {
     pub settings: JudgeSettings,
-    pub expected: Vec<Expectation>,
+    pub expected: Vec<ExpectedFinding>,
 }
 
 /// A path as the configuration spells it, or its beginning followed by `*`.
@@ -64,7 +64,7 @@ pub enum FindingKind {
 
 /// A finding that the publisher intends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expectation {
+pub struct ExpectedFinding {
     pub kind: FindingKind,
     /// `None`: on any endpoint.
     pub endpoint: Option<EndpointPattern>,
@@ -86,7 +86,7 @@ impl JudgeSettings {
         }
     }
 
-    pub fn check(&self) -> Result<(), PolicyError> {
+    pub fn validate(&self) -> Result<(), PolicyError> {
         let margins = [self.error_margin_ppm, self.client_error_margin_ppm];
         let problem = if margins.into_iter().flatten().any(|it| it > 1_000_000) {
             "a margin must be between 0 and 100 percentage points"
@@ -94,7 +94,7 @@ impl JudgeSettings {
             "the latency factor must be between 1 and 1000"
         } else if self.min_requests == Some(0) {
             "a window needs at least one request to be judged"
-        } else if self.warm_up_s.is_some_and(|it| it > MAX_S) {
+        } else if self.warm_up_s.is_some_and(|it| it > MAX_DURATION_S) {
             "the warm-up can be a day at most"
         } else if self.exclude.len() > MAX_PATTERNS {
             "at most 1000 endpoints can be excluded: use patterns such as /admin/*"
@@ -155,12 +155,12 @@ impl JudgeOptions {
         merged != *current
     }
 
-    pub fn check(&self) -> Result<(), PolicyError> {
+    pub fn validate(&self) -> Result<(), PolicyError> {
         if self.expected.len() > MAX_PATTERNS {
             let text = "at most 1000 findings can be expected: use patterns such as /admin/*";
             return Err(PolicyError(text.into()));
         }
-        self.settings.check()
+        self.settings.validate()
     }
 
     /// `endpoint` is a method and a path; without one, only an expectation for any endpoint matches.
@@ -227,7 +227,7 @@ impl FindingKind {
         }
     }
 
-    fn is_of_nodes(self) -> bool {
+    fn is_node_level(self) -> bool {
         matches!(self, Self::Memory | Self::Restarts | Self::NoTraffic)
     }
 }
@@ -238,7 +238,7 @@ impl FromStr for EndpointPattern {
     /// `/orders`, `GET /orders` or `GET:/orders`.
     fn from_str(text: &str) -> Result<Self, PolicyError> {
         let invalid = || {
-            wrong(
+            invalid_value(
                 text,
                 "an endpoint such as /orders, \"GET /orders\" or /admin/*",
             )
@@ -257,7 +257,7 @@ impl FromStr for EndpointPattern {
     }
 }
 
-impl FromStr for Expectation {
+impl FromStr for ExpectedFinding {
     type Err = PolicyError;
 
     /// `FINDING[:ENDPOINT]`.
@@ -271,12 +271,12 @@ impl FromStr for Expectation {
             .into_iter()
             .find(|it| it.name() == spelling);
         let names = FindingKind::ALL.map(FindingKind::name).join(", ");
-        let kind = kind.ok_or_else(|| wrong(name, &format!("a finding ({names})")))?;
+        let kind = kind.ok_or_else(|| invalid_value(name, &format!("a finding ({names})")))?;
         match (kind, &endpoint) {
             (FindingKind::Removed, None) => Err(PolicyError(
                 "`removed` must name its endpoint, as in removed:/orders".into(),
             )),
-            (kind, Some(_)) if kind.is_of_nodes() => Err(PolicyError(format!(
+            (kind, Some(_)) if kind.is_node_level() => Err(PolicyError(format!(
                 "`{spelling}` is about nodes, so it takes no endpoint"
             ))),
             _ => Ok(Self { kind, endpoint }),
@@ -293,7 +293,7 @@ impl fmt::Display for EndpointPattern {
     }
 }
 
-impl fmt::Display for Expectation {
+impl fmt::Display for ExpectedFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.endpoint {
             Some(endpoint) => write!(f, "{}:{endpoint}", self.kind.name()),
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn an_expectation_is_read_in_its_usual_spellings() {
-        for (typed, canonical) in [
+        for (input, canonical) in [
             ("slow", "slow"),
             (
                 " Rejections_Gone : get /a/{id} ",
@@ -341,21 +341,24 @@ mod tests {
             ("removed:POST:/v1/jobs:run", "removed:POST /v1/jobs:run"),
             ("errors:/admin/*", "errors:/admin/*"),
         ] {
-            let read = typed.parse::<Expectation>().map(|it| it.to_string());
-            assert_eq!(read, Ok(canonical.into()));
+            let parsed = input.parse::<ExpectedFinding>().map(|it| it.to_string());
+            assert_eq!(parsed, Ok(canonical.into()));
         }
     }
 
     #[test]
     fn a_wrong_expectation_names_its_cause() {
-        for (typed, cause) in [
+        for (input, cause) in [
             ("latency", "is not a finding (errors, "),
             ("removed", "must name its endpoint"),
             ("errors:orders", "is not an endpoint"),
             ("errors:GOT /orders", "is not an endpoint"),
             ("memory:/orders", "takes no endpoint"),
         ] {
-            let error = typed.parse::<Expectation>().expect_err(typed).to_string();
+            let error = input
+                .parse::<ExpectedFinding>()
+                .expect_err(input)
+                .to_string();
             assert!(error.contains(cause), "{error}");
         }
     }

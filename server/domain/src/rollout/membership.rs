@@ -5,38 +5,38 @@
 
 use std::collections::BTreeSet;
 
-use super::batches::{ZONE, in_line, policy};
-use super::{Batch, Change, Member, Phase, Rollout};
+use super::batches::{ZONE, policy, sorted_members};
+use super::{BatchMember, Rollout, RolloutBatch, RolloutChange, RolloutPhase};
 use crate::{ClusterState, NodeId, NodeState};
 
 /// The feature level from which a rollout takes in new nodes, replaces members, and never completes on none.
 pub const MEMBERSHIP_LEVEL: u32 = 12;
 
-impl Member {
+impl BatchMember {
     /// It left before its batch passed, and has an order for the serving version.
     fn is_vacancy(&self) -> bool {
-        self.left_out && self.ordered.is_none()
+        self.excluded && self.ordered.is_none()
     }
 }
 
 /// The position of a member.
 #[derive(Clone, Copy)]
-struct Slot {
+struct MemberSlot {
     batch: usize,
     index: usize,
 }
 
 impl Rollout {
     /// A node that joins needs no restart, and gets the fleet's engine in any case.
-    pub fn follows_fleet(&self, state: &ClusterState) -> bool {
-        self.change == Change::Version && state.meta().feature_level >= MEMBERSHIP_LEVEL
+    pub fn tracks_membership(&self, state: &ClusterState) -> bool {
+        self.change == RolloutChange::Version && state.meta().feature_level >= MEMBERSHIP_LEVEL
     }
 
     /// Whether the member came after the rollout's preparation, and needs its own before it switches.
-    pub fn needs_late_preparation(&self, state: &ClusterState, member: &Member) -> bool {
-        let came_later =
+    pub fn needs_late_preparation(&self, state: &ClusterState, member: &BatchMember) -> bool {
+        let joined_later =
             (state.node(member.id)).is_some_and(|it| it.state_since_ms > self.started_ms);
-        self.follows_fleet(state) && member.ordered.is_none() && came_later
+        self.tracks_membership(state) && member.ordered.is_none() && joined_later
     }
 
     /// The fleet's active nodes that do not take part yet.
@@ -58,7 +58,7 @@ impl Rollout {
     /// A drained member of the first batch gets no requests to be judged by. It is named only if another node can take its place.
     pub(super) fn drained_canary(&self, state: &ClusterState) -> Option<NodeId> {
         // During the preparation it would join again, and the new plan would choose it again by its name or label.
-        let is_open = |it: &&Batch| !it.passed && self.phase != Phase::Preparing;
+        let is_open = |it: &&RolloutBatch| !it.passed && self.phase != RolloutPhase::Preparing;
         let first = self.batches.first().filter(is_open)?;
         let drained = first.members().find(|it| state.draining(it.id).is_some())?;
         let needed = if first.members().count() == 1 { 1 } else { 2 };
@@ -71,17 +71,17 @@ impl Rollout {
     /// Adds the nodes to the last batch, or to a new one if the last is already being judged.
     pub(crate) fn admit(&mut self, state: &ClusterState, nodes: &[NodeId]) {
         let records = nodes.iter().filter_map(|id| state.node(*id)).collect();
-        for member in in_line(state, records) {
+        for member in sorted_members(state, records) {
             let first_open = self.first_open_batch();
             for passed in self.batches.iter_mut().take(first_open) {
                 passed.members.retain(|it| it.id != member.id);
             }
             if first_open >= self.batches.len() {
-                self.batches.push(Batch::default());
+                self.batches.push(RolloutBatch::default());
             }
             let own = self.slot_of(|it| it.id == member.id, first_open);
             let last = self.batches.len() - 1;
-            match own.or_else(|| self.slot_of(Member::is_vacancy, last)) {
+            match own.or_else(|| self.slot_of(BatchMember::is_vacancy, last)) {
                 Some(slot) => self.batches[slot.batch].members[slot.index] = member,
                 None => self.batches[last].members.push(member),
             }
@@ -90,12 +90,15 @@ impl Rollout {
 
     /// The first batch that can take a member without cutting a window short.
     pub(crate) fn first_open_batch(&self) -> usize {
-        let is_judged = matches!(self.phase, Phase::Verifying | Phase::AwaitingApproval);
+        let is_judged = matches!(
+            self.phase,
+            RolloutPhase::Verifying | RolloutPhase::AwaitingApproval
+        );
         // Without a later batch, the first one would grow beyond the canary.
-        let is_full_canary = self.at == 0
+        let is_full_canary = self.batch_index == 0
             && self.batches.len() == 1
             && self.batches.iter().any(|it| it.members().next().is_some());
-        self.at + usize::from(is_judged || is_full_canary)
+        self.batch_index + usize::from(is_judged || is_full_canary)
     }
 
     /// Moves nodes from later batches into the vacancies of the batches from `first` on.
@@ -105,7 +108,7 @@ impl Rollout {
                 let vacancy = self.batches[batch]
                     .members
                     .iter()
-                    .position(Member::is_vacancy);
+                    .position(BatchMember::is_vacancy);
                 let member = self.batches[spare.batch].members.remove(spare.index);
                 self.batches[batch].members.push(member);
                 if let Some(index) = vacancy {
@@ -117,7 +120,7 @@ impl Rollout {
     }
 
     /// The best node for a vacancy of this batch. The last old node stays for the comparison, unless the batch would be empty.
-    fn spare_for(&self, state: &ClusterState, batch: usize) -> Option<Slot> {
+    fn spare_for(&self, state: &ClusterState, batch: usize) -> Option<MemberSlot> {
         let is_empty = self.batches[batch].members().next().is_none();
         let vacancy = self.batches[batch]
             .members
@@ -131,45 +134,49 @@ impl Rollout {
         if !is_empty && (vacancy.is_none() || spares.len() < 2) {
             return None;
         }
-        let canary = policy(state, (&self.fleet, self.change), &self.how).canary;
+        let canary = policy(state, (&self.fleet, self.change), &self.options).canary;
         let canary = canary.filter(|_| batch == 0);
         let best = spares.into_iter().max_by_key(|(slot, it)| {
             let is_same_zone = state.label(it.id, ZONE) == zone;
-            let first_in_line = std::cmp::Reverse(slot.index);
+            let earliest = std::cmp::Reverse(slot.index);
             (
                 can_take_traffic(state, it),
                 (canary.as_ref()).is_some_and(|canary| canary.selects(state, it.id, &it.name)),
                 is_same_zone,
                 it.had_traffic,
                 slot.batch,
-                first_in_line,
+                earliest,
             )
         });
         best.map(|(slot, _)| slot)
     }
 
     /// The members behind this batch that have no order to switch.
-    fn later_members(&self, batch: usize) -> impl Iterator<Item = (Slot, &Member)> {
+    fn later_members(&self, batch: usize) -> impl Iterator<Item = (MemberSlot, &BatchMember)> {
         self.slots(batch + 1)
-            .filter(|(_, it)| !it.left_out && it.ordered.is_none())
+            .filter(|(_, it)| !it.excluded && it.ordered.is_none())
     }
 
-    fn slot_of(&self, is_wanted: impl Fn(&Member) -> bool, first: usize) -> Option<Slot> {
+    fn slot_of(
+        &self,
+        is_wanted: impl Fn(&BatchMember) -> bool,
+        first: usize,
+    ) -> Option<MemberSlot> {
         self.slots(first)
             .find(|(_, it)| is_wanted(it))
             .map(|(slot, _)| slot)
     }
 
-    fn slots(&self, first: usize) -> impl Iterator<Item = (Slot, &Member)> {
+    fn slots(&self, first: usize) -> impl Iterator<Item = (MemberSlot, &BatchMember)> {
         let batches = self.batches.iter().enumerate().skip(first);
         batches.flat_map(|(batch, it)| {
             let members = it.members.iter().enumerate();
-            members.map(move |(index, member)| (Slot { batch, index }, member))
+            members.map(move |(index, member)| (MemberSlot { batch, index }, member))
         })
     }
 }
 
-fn can_take_traffic(state: &ClusterState, member: &Member) -> bool {
+fn can_take_traffic(state: &ClusterState, member: &BatchMember) -> bool {
     let is_active = (state.node(member.id)).is_some_and(|it| it.state == NodeState::Active);
     is_active && state.draining(member.id).is_none()
 }

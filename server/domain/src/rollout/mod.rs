@@ -25,24 +25,28 @@ use serde::{Deserialize, Serialize};
 use crate::{ClusterState, Digest, FleetName, GatewayKind, Millis, NodeId, NodeRecord};
 
 pub(crate) use batches::policy as effective_policy;
-pub use batches::{Plan, plan_batches};
-pub use evidence::{Evidence, ReportedSample};
+pub use batches::{RolloutPlan, plan_batches};
+pub use evidence::{ReportedSample, RolloutEvidence};
 pub use external_check::{
-    CheckKind, CheckOutcome, CheckResult, Credential, ExternalCheck, FleetJudge,
+    CheckCredential, CheckKind, CheckOutcome, CheckResult, ExternalCheck, FleetJudgeConfig,
     MAX_EXTERNAL_CHECKS,
 };
-pub use history::History;
-pub use impact::{EndpointImpact, Impact};
+pub use history::TrafficHistory;
+pub use impact::{ChangeImpact, EndpointImpact};
 pub use judge::{
-    ComparedEndpoint, Comparison, ComparisonDetails, Figures, Judgement, Note, Verdict,
+    ComparedEndpoint, ComparisonDetails, JudgeNote, JudgeVerdict, ResponseMetrics,
+    RolloutJudgement, TrafficComparison,
 };
 pub use judge_options::{
-    EndpointPattern, Expectation, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
+    EndpointPattern, ExpectedFinding, FindingKind, JUDGE_LEVEL, JudgeOptions, JudgeSettings,
 };
 pub use membership::MEMBERSHIP_LEVEL;
-pub use planner::{Seen, Step, next_step};
-pub use policy::{Amount, Batches, Canary, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
-pub use reason::{Culprit, Reason, Share, Subject};
+pub use planner::{Observations, RolloutStep, next_step};
+pub use policy::{
+    BatchSizes, CanarySelector, FailureAction, LowTrafficAction, NodeAmount, PolicyError,
+    RolloutPolicy, RolloutRules,
+};
+pub use reason::{FindingSubject, NodeRef, RequestShare, RolloutReason};
 
 /// The feature level that brought staged rollouts and labels.
 pub const ROLLOUT_LEVEL: u32 = 11;
@@ -50,12 +54,12 @@ pub const ROLLOUT_LEVEL: u32 = 11;
 pub const WATCH_MS: u64 = 3_600_000;
 
 /// What a node's settings say of it, such as its zone.
-pub type Labels = BTreeMap<String, String>;
+pub type NodeLabels = BTreeMap<String, String>;
 
 /// Whether a label may have this name.
 pub fn is_label_key(key: &str) -> bool {
-    let fits = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
-    (1..=63).contains(&key.len()) && key.chars().all(fits)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
+    (1..=63).contains(&key.len()) && key.chars().all(is_allowed)
 }
 
 /// What a node is to serve.
@@ -72,7 +76,7 @@ pub struct NodeOrder {
 
 /// The orders of a fleet that has had a staged rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Orders {
+pub(crate) struct FleetOrders {
     /// The serving version, for every node without an order of its own.
     pub base: NodeOrder,
     /// An entry goes only when `base` gets a newer generation, or its node would ignore `base`.
@@ -81,7 +85,7 @@ pub(crate) struct Orders {
 
 /// Pipelines may not start rollouts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Freeze {
+pub struct RolloutFreeze {
     pub by: String,
     pub reason: String,
     pub since_ms: Millis,
@@ -89,9 +93,9 @@ pub struct Freeze {
 
 /// What the author of a change says about its rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct How {
+pub struct RolloutOptions {
     /// Overrides the fleet's.
-    pub policy: Policy,
+    pub policy: RolloutPolicy,
     /// Why canary and freeze are skipped.
     pub urgent: Option<String>,
     /// Requests for endpoints that the version takes away are no failure.
@@ -99,21 +103,21 @@ pub struct How {
     /// A person asks, whom a freeze does not stop.
     pub attended: bool,
     /// The content is that of this earlier version, and is meant as a way back.
-    pub back_to: Option<u64>,
+    pub rollback_to: Option<u64>,
     /// Only the nodes can tell whether it would serve, so they prepare it even without a policy.
     pub needs_preparing: bool,
 }
 
-impl How {
+impl RolloutOptions {
     /// Whether it asks for a staged rollout even in a fleet without a policy.
     pub fn wants_stages(&self) -> bool {
-        self.policy != Policy::default() || self.urgent.is_some() || self.needs_preparing
+        self.policy != RolloutPolicy::default() || self.urgent.is_some() || self.needs_preparing
     }
 }
 
 /// What a rollout brings. Append at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum RolloutChange {
     Version,
     Restart,
     Gateway(GatewayKind),
@@ -121,7 +125,7 @@ pub enum Change {
 
 /// Where a rollout stands. Append at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum RolloutPhase {
     Preparing,
     Switching,
     Verifying,
@@ -135,7 +139,7 @@ pub enum Phase {
 
 /// What people do to a rollout. Append at the end: the position is the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Action {
+pub enum RolloutAction {
     Pause,
     Resume,
     Approve,
@@ -143,7 +147,7 @@ pub enum Action {
     Retry,
 }
 
-impl Action {
+impl RolloutAction {
     pub const ALL: [Self; 5] = [
         Self::Pause,
         Self::Resume,
@@ -172,28 +176,28 @@ pub struct Rollout {
     pub id: u64,
     /// Grows with every change of this record; a step names the one that it was planned for.
     pub revision: u64,
-    pub change: Change,
+    pub change: RolloutChange,
     /// What its nodes serve afterwards.
     pub version: u64,
     pub digest: Digest,
     /// The serving version, to which a failure goes back.
     pub from: u64,
     pub author: String,
-    pub how: How,
-    pub rules: Rules,
-    pub batches: Vec<Batch>,
+    pub options: RolloutOptions,
+    pub rules: RolloutRules,
+    pub batches: Vec<RolloutBatch>,
     /// Position of the batch at work.
-    pub at: usize,
-    pub phase: Phase,
+    pub batch_index: usize,
+    pub phase: RolloutPhase,
     /// When the phase began, or the comparison within it began anew.
     pub since_ms: Millis,
     pub started_ms: Millis,
     pub ended_ms: Option<Millis>,
     pub watched_until_ms: Option<Millis>,
     /// Why it is paused or failed, or what was found while it was watched.
-    pub reason: Option<Reason>,
+    pub reason: Option<RolloutReason>,
     /// Findings that somebody has looked at, and resumed it all the same.
-    pub accepted: Vec<Reason>,
+    pub accepted: Vec<RolloutReason>,
     /// Its content is refused until somebody retries.
     pub barred: bool,
     /// Nothing was published or rolled out since.
@@ -202,9 +206,9 @@ pub struct Rollout {
 
 /// The judge's part of a rollout, from [`JUDGE_LEVEL`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RolloutJudge {
+pub(crate) struct RolloutJudgeRecord {
     /// As the publisher gave them, so that a retry follows the fleet's settings of its own time.
-    pub asked: JudgeOptions,
+    pub requested: JudgeOptions,
     /// With the fleet's settings at the beginning.
     pub options: JudgeOptions,
     /// Of the latest comparison, and the position of its batch.
@@ -213,15 +217,15 @@ pub(crate) struct RolloutJudge {
 
 /// Nodes that switch in one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Batch {
-    pub members: Vec<Member>,
+pub struct RolloutBatch {
+    pub members: Vec<BatchMember>,
     pub passed: bool,
-    pub comparison: Option<Comparison>,
+    pub comparison: Option<TrafficComparison>,
 }
 
 /// A node in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
+pub struct BatchMember {
     pub id: NodeId,
     pub name: String,
     /// Whether it answered requests when the rollout began.
@@ -232,10 +236,10 @@ pub struct Member {
     pub ordered: Option<(u64, Millis)>,
     pub applied_ms: Option<Millis>,
     /// It went away, and neither counts nor blocks.
-    pub left_out: bool,
+    pub excluded: bool,
 }
 
-impl Member {
+impl BatchMember {
     fn new(node: &NodeRecord, had_traffic: bool) -> Self {
         Self {
             id: node.id,
@@ -244,53 +248,53 @@ impl Member {
             carried: false,
             ordered: None,
             applied_ms: None,
-            left_out: false,
+            excluded: false,
         }
     }
 
-    fn culprit(&self) -> Culprit {
-        Culprit {
+    fn node_ref(&self) -> NodeRef {
+        NodeRef {
             id: self.id,
             name: self.name.clone(),
         }
     }
 }
 
-impl Batch {
+impl RolloutBatch {
     /// Those that count.
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|it| !it.left_out)
+    pub fn members(&self) -> impl Iterator<Item = &BatchMember> {
+        self.members.iter().filter(|it| !it.excluded)
     }
 }
 
 impl Rollout {
     /// Those that count, in their order.
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
-        self.batches.iter().flat_map(Batch::members)
+    pub fn members(&self) -> impl Iterator<Item = &BatchMember> {
+        self.batches.iter().flat_map(RolloutBatch::members)
     }
 
     /// Whether no node's order will change for it, unless it fails while it is watched.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         matches!(
             self.phase,
-            Phase::RolledBack | Phase::Complete | Phase::Superseded
+            RolloutPhase::RolledBack | RolloutPhase::Complete | RolloutPhase::Superseded
         )
     }
 
     /// Whether it is on its way forward, paused or not.
-    pub fn is_under_way(&self) -> bool {
-        !self.is_over() && !self.has_failed()
+    pub fn is_in_progress(&self) -> bool {
+        !self.is_finished() && !self.has_failed()
     }
 
     pub fn has_failed(&self) -> bool {
         matches!(
             self.phase,
-            Phase::Halted | Phase::RollingBack | Phase::RolledBack
+            RolloutPhase::Halted | RolloutPhase::RollingBack | RolloutPhase::RolledBack
         )
     }
 
     pub fn is_paused(&self) -> bool {
-        self.is_under_way() && self.reason.is_some()
+        self.is_in_progress() && self.reason.is_some()
     }
 
     pub fn is_watched(&self) -> bool {
@@ -298,18 +302,21 @@ impl Rollout {
     }
 
     /// Whether a failure returns the nodes to what they had. A restart cannot be undone.
-    pub fn goes_back(&self) -> bool {
-        self.rules.on_failure == OnFailure::RollBack && self.change != Change::Restart
+    pub fn rolls_back(&self) -> bool {
+        self.rules.on_failure == FailureAction::RollBack && self.change != RolloutChange::Restart
     }
 
     /// Whether new nodes are being compared with old ones.
     pub fn is_judged(&self) -> bool {
-        matches!(self.phase, Phase::Verifying | Phase::AwaitingApproval) || self.is_watched()
+        matches!(
+            self.phase,
+            RolloutPhase::Verifying | RolloutPhase::AwaitingApproval
+        ) || self.is_watched()
     }
 
     /// The newest comparison of the batch at work.
-    pub fn comparison(&self) -> Option<&Comparison> {
-        self.batches.get(self.at)?.comparison.as_ref()
+    pub fn comparison(&self) -> Option<&TrafficComparison> {
+        self.batches.get(self.batch_index)?.comparison.as_ref()
     }
 
     /// From when on samples count for latency, and external checks are asked.
@@ -321,47 +328,50 @@ impl Rollout {
 
     /// Whether it has windows, and went on after each without a judgement.
     pub fn is_unjudged(&self) -> bool {
-        let is_judged = |it: &Batch| it.comparison.as_ref().is_some_and(|it| !it.quiet);
+        let is_judged = |it: &RolloutBatch| it.comparison.as_ref().is_some_and(|it| !it.quiet);
         let verified = self.batches.len().saturating_sub(1).max(1);
         self.rules.verify_ms > 0 && !self.batches.iter().take(verified).any(is_judged)
     }
 
     /// Whether its window is over, and too few requests came in it.
     pub fn waits_for_traffic(&self) -> bool {
-        let is_over = |it: &Comparison| it.until_ms >= it.since_ms + self.rules.verify_ms;
-        self.phase == Phase::Verifying
+        let is_over = |it: &TrafficComparison| it.until_ms >= it.since_ms + self.rules.verify_ms;
+        self.phase == RolloutPhase::Verifying
             && self.comparison().is_some_and(|it| it.quiet && is_over(it))
     }
 
     /// Whether the node has done what its order to switch says.
-    pub fn has_switched(&self, member: &Member, node: &NodeRecord, epoch: u64) -> bool {
-        let has_gateway = !matches!(self.change, Change::Gateway(kind) if kind != node.gateway);
+    pub fn has_switched(&self, member: &BatchMember, node: &NodeRecord, epoch: u64) -> bool {
+        let has_gateway =
+            !matches!(self.change, RolloutChange::Gateway(kind) if kind != node.gateway);
         let serves = |(generation, _)| node.serves(self.version, (epoch, generation));
         has_gateway && member.ordered.is_some_and(serves)
     }
 
-    pub fn allows(&self, action: Action) -> bool {
-        let is_halted = self.phase == Phase::Halted;
+    pub fn allows(&self, action: RolloutAction) -> bool {
+        let is_halted = self.phase == RolloutPhase::Halted;
         match action {
-            Action::Pause => {
-                self.is_under_way() && !matches!(self.reason, Some(Reason::Paused { .. }))
+            RolloutAction::Pause => {
+                self.is_in_progress() && !matches!(self.reason, Some(RolloutReason::Paused { .. }))
             }
-            Action::Resume => self.is_paused() || is_halted,
-            Action::Approve => self.phase == Phase::AwaitingApproval || self.waits_for_traffic(),
-            Action::Abort => {
-                let can_go_back = self.is_watched() && self.change != Change::Restart;
-                self.is_under_way() || is_halted || can_go_back
+            RolloutAction::Resume => self.is_paused() || is_halted,
+            RolloutAction::Approve => {
+                self.phase == RolloutPhase::AwaitingApproval || self.waits_for_traffic()
             }
-            Action::Retry => self.barred || (self.is_latest && self.has_failed()),
+            RolloutAction::Abort => {
+                let can_roll_back = self.is_watched() && self.change != RolloutChange::Restart;
+                self.is_in_progress() || is_halted || can_roll_back
+            }
+            RolloutAction::Retry => self.barred || (self.is_latest && self.has_failed()),
         }
     }
 
     /// `v7`, `the restart`, `the change to KrakenD`.
     pub fn subject(&self) -> String {
         match self.change {
-            Change::Version => format!("v{}", self.version),
-            Change::Restart => "the restart".into(),
-            Change::Gateway(kind) => format!("the change to {}", kind.name()),
+            RolloutChange::Version => format!("v{}", self.version),
+            RolloutChange::Restart => "the restart".into(),
+            RolloutChange::Gateway(kind) => format!("the change to {}", kind.name()),
         }
     }
 

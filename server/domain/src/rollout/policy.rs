@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{ClusterState, NodeId};
 
 /// Of a verification window, and of a node's deadline.
-pub(super) const MAX_S: u64 = 86_400;
+pub(super) const MAX_DURATION_S: u64 = 86_400;
 const MAX_STAGES: usize = 20;
 const MAX_CANARY_TEXT_BYTES: usize = 10_000;
 const DEFAULT_VERIFY_S: u64 = 300;
@@ -21,15 +21,15 @@ pub struct PolicyError(pub(super) String);
 
 /// So many nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Amount {
+pub enum NodeAmount {
     Nodes(u32),
     Percent(u8),
 }
 
 /// The nodes that go first. Append at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Canary {
-    Size(Amount),
+pub enum CanarySelector {
+    Size(NodeAmount),
     /// One node for each value of this label.
     Each(String),
     Named(Vec<String>),
@@ -41,56 +41,56 @@ pub enum Canary {
 
 /// What follows the canary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Batches {
+pub enum BatchSizes {
     /// How many nodes have the change after each batch; the rest follows.
-    UpTo(Vec<Amount>),
+    UpTo(Vec<NodeAmount>),
     /// The size of every batch.
-    Each(Amount),
+    Each(NodeAmount),
 }
 
 /// What a failure does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OnFailure {
+pub enum FailureAction {
     RollBack,
     Halt,
 }
 
 /// What too few requests lead to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WhenQuiet {
+pub enum LowTrafficAction {
     Wait,
     Proceed,
 }
 
 /// What somebody has asked for, of a fleet or of one rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Policy {
+pub struct RolloutPolicy {
     /// What is not said follows from the fleet's size when a rollout begins.
     pub recommended: bool,
-    pub canary: Option<Canary>,
-    pub batches: Option<Batches>,
-    pub max_unavailable: Option<Amount>,
+    pub canary: Option<CanarySelector>,
+    pub batches: Option<BatchSizes>,
+    pub max_unavailable: Option<NodeAmount>,
     pub verify_s: Option<u64>,
-    pub on_failure: Option<OnFailure>,
+    pub on_failure: Option<FailureAction>,
     pub approval: Option<bool>,
     pub node_deadline_s: Option<u64>,
-    pub when_quiet: Option<WhenQuiet>,
+    pub when_quiet: Option<LowTrafficAction>,
 }
 
 /// A policy as one rollout follows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rules {
+pub struct RolloutRules {
     /// Whether the first batch is a canary.
     pub has_canary: bool,
     pub max_unavailable: u32,
     pub verify_ms: u64,
-    pub on_failure: OnFailure,
+    pub on_failure: FailureAction,
     pub approval: bool,
     pub node_deadline_ms: u64,
-    pub when_quiet: WhenQuiet,
+    pub when_quiet: LowTrafficAction,
 }
 
-impl Policy {
+impl RolloutPolicy {
     /// This one, with `other`'s values where it has none.
     pub fn or(self, other: Self) -> Self {
         Self {
@@ -109,18 +109,18 @@ impl Policy {
     /// The feature level from which it can be stored.
     pub fn needs_level(&self) -> u32 {
         match self.canary {
-            Some(Canary::Named(_) | Canary::Labelled { .. }) => super::JUDGE_LEVEL,
+            Some(CanarySelector::Named(_) | CanarySelector::Labelled { .. }) => super::JUDGE_LEVEL,
             _ => super::ROLLOUT_LEVEL,
         }
     }
 
     /// Refuses values that could never work.
-    pub fn check(&self) -> Result<(), PolicyError> {
-        let problem = if self.verify_s.is_some_and(|it| it > MAX_S) {
+    pub fn validate(&self) -> Result<(), PolicyError> {
+        let problem = if self.verify_s.is_some_and(|it| it > MAX_DURATION_S) {
             "the verification window can be a day at most"
-        } else if (self.node_deadline_s).is_some_and(|it| !(1..=MAX_S).contains(&it)) {
+        } else if (self.node_deadline_s).is_some_and(|it| !(1..=MAX_DURATION_S).contains(&it)) {
             "a node's deadline must be between a second and a day"
-        } else if self.max_unavailable.is_some_and(Amount::is_zero) {
+        } else if self.max_unavailable.is_some_and(NodeAmount::is_zero) {
             "at least one node must be allowed to be unavailable, or none could switch"
         } else {
             return Ok(());
@@ -130,60 +130,65 @@ impl Policy {
 
     /// With the recommended values for a fleet of this size, where those are wanted.
     pub(super) fn for_fleet(self, nodes: usize, zones: usize) -> Self {
-        use Amount::{Nodes, Percent};
+        use NodeAmount::{Nodes, Percent};
         if !self.recommended {
             return self;
         }
-        let (canary, minutes, batches, away) = match nodes {
-            ..=10 => (1, 5, Batches::Each(Nodes(1)), Nodes(1)),
-            11..=200 => (2, 10, Batches::UpTo(vec![Percent(25)]), Percent(10)),
+        let (canary, minutes, batches, unavailable) = match nodes {
+            ..=10 => (1, 5, BatchSizes::Each(Nodes(1)), Nodes(1)),
+            11..=200 => (2, 10, BatchSizes::UpTo(vec![Percent(25)]), Percent(10)),
             _ => {
-                let batches = Batches::UpTo(vec![Percent(10), Percent(50)]);
-                (Percent(1).of(nodes).max(zones), 15, batches, Percent(5))
+                let batches = BatchSizes::UpTo(vec![Percent(10), Percent(50)]);
+                (
+                    Percent(1).resolve(nodes).max(zones),
+                    15,
+                    batches,
+                    Percent(5),
+                )
             }
         };
         self.or(Self {
-            canary: Some(Canary::Size(Nodes(canary as u32))),
+            canary: Some(CanarySelector::Size(Nodes(canary as u32))),
             batches: Some(batches),
-            max_unavailable: Some(away),
+            max_unavailable: Some(unavailable),
             verify_s: Some(minutes * 60),
             ..Self::default()
         })
     }
 
     /// Approval and verification need something to look at.
-    pub(super) fn canary_or_default(&self) -> Canary {
-        let looks = self.approval == Some(true) || self.verify_s.is_some_and(|it| it > 0);
-        let size = u32::from(looks && self.batches.is_none());
-        let usual = Canary::Size(Amount::Nodes(size));
-        self.canary.clone().unwrap_or(usual)
+    pub(super) fn canary_or_default(&self) -> CanarySelector {
+        let needs_canary = self.approval == Some(true) || self.verify_s.is_some_and(|it| it > 0);
+        let size = u32::from(needs_canary && self.batches.is_none());
+        let fallback = CanarySelector::Size(NodeAmount::Nodes(size));
+        self.canary.clone().unwrap_or(fallback)
     }
 
-    pub(super) fn rules(&self, nodes: usize, has_canary: bool) -> Rules {
-        let in_steps = self.batches.as_ref().is_some_and(|it| !it.is_rest())
-            || !matches!(self.canary_or_default(), Canary::Size(size) if size.is_zero());
-        let usual_s = if in_steps { DEFAULT_VERIFY_S } else { 0 };
-        let away = match self.max_unavailable {
+    pub(super) fn rules(&self, nodes: usize, has_canary: bool) -> RolloutRules {
+        let is_staged = self.batches.as_ref().is_some_and(|it| !it.is_rest())
+            || !matches!(self.canary_or_default(), CanarySelector::Size(size) if size.is_zero());
+        let default_s = if is_staged { DEFAULT_VERIFY_S } else { 0 };
+        let unavailable = match self.max_unavailable {
             None => nodes,
-            Some(Amount::Nodes(count)) => count as usize,
+            Some(NodeAmount::Nodes(count)) => count as usize,
             // An upper limit is rounded down.
-            Some(Amount::Percent(share)) => nodes * usize::from(share) / 100,
+            Some(NodeAmount::Percent(share)) => nodes * usize::from(share) / 100,
         };
-        Rules {
+        RolloutRules {
             has_canary,
-            max_unavailable: away.max(1) as u32,
-            verify_ms: self.verify_s.unwrap_or(usual_s) * 1_000,
-            on_failure: self.on_failure.unwrap_or(OnFailure::RollBack),
+            max_unavailable: unavailable.max(1) as u32,
+            verify_ms: self.verify_s.unwrap_or(default_s) * 1_000,
+            on_failure: self.on_failure.unwrap_or(FailureAction::RollBack),
             approval: self.approval.unwrap_or(false),
             node_deadline_ms: self.node_deadline_s.unwrap_or(DEFAULT_DEADLINE_S) * 1_000,
-            when_quiet: self.when_quiet.unwrap_or(WhenQuiet::Wait),
+            when_quiet: self.when_quiet.unwrap_or(LowTrafficAction::Wait),
         }
     }
 }
 
-impl Amount {
+impl NodeAmount {
     /// Rounded up: any share is a node at least.
-    pub(super) fn of(self, nodes: usize) -> usize {
+    pub(super) fn resolve(self, nodes: usize) -> usize {
         match self {
             Self::Nodes(count) => count as usize,
             Self::Percent(share) => (nodes * usize::from(share)).div_ceil(100),
@@ -195,7 +200,7 @@ impl Amount {
     }
 }
 
-impl Canary {
+impl CanarySelector {
     /// Whether it picks this node by its name or label.
     pub(crate) fn selects(&self, state: &ClusterState, id: NodeId, name: &str) -> bool {
         match self {
@@ -220,82 +225,84 @@ impl Canary {
     }
 }
 
-impl Batches {
+impl BatchSizes {
     fn is_rest(&self) -> bool {
         matches!(self, Self::UpTo(stages) if stages.is_empty())
     }
 }
 
-pub(super) fn wrong(text: &str, expected: &str) -> PolicyError {
+pub(super) fn invalid_value(text: &str, expected: &str) -> PolicyError {
     let text: String = text.chars().take(80).collect();
     PolicyError(format!("{text:?} is not {expected}"))
 }
 
 /// The text after `prefix:`.
 fn after_prefix<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
-    let (word, rest) = text.split_once(':')?;
-    word.trim()
+    let (head, rest) = text.split_once(':')?;
+    head.trim()
         .eq_ignore_ascii_case(prefix)
         .then(|| rest.trim())
 }
 
-impl FromStr for Amount {
+impl FromStr for NodeAmount {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
-        let read = match text.trim().strip_suffix('%') {
+        let parsed = match text.trim().strip_suffix('%') {
             Some(share) => {
                 let share = share.trim().parse().ok().filter(|it| *it <= 100);
                 share.map(Self::Percent)
             }
             None => text.trim().parse().ok().map(Self::Nodes),
         };
-        read.ok_or_else(|| wrong(text, "a number of nodes (2) or a whole share (10%)"))
+        parsed.ok_or_else(|| invalid_value(text, "a number of nodes (2) or a whole share (10%)"))
     }
 }
 
-impl FromStr for Canary {
+impl FromStr for CanarySelector {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
-        let read = match after_prefix(text, "each") {
+        let parsed = match after_prefix(text, "each") {
             Some(label) => super::is_label_key(label).then(|| Self::Each(label.into())),
-            None if text.trim().eq_ignore_ascii_case("none") => Some(Self::Size(Amount::Nodes(0))),
+            None if text.trim().eq_ignore_ascii_case("none") => {
+                Some(Self::Size(NodeAmount::Nodes(0)))
+            }
             None if text.len() > MAX_CANARY_TEXT_BYTES => None,
             None => Self::parse_selector(text).or_else(|| text.parse().ok().map(Self::Size)),
         };
         let expected = "a number of nodes (2), a whole share (5%), one node for each value of a label (each:zone), or chosen nodes (name:gw1,gw2 or label:track=canary)";
-        read.ok_or_else(|| wrong(text, expected))
+        parsed.ok_or_else(|| invalid_value(text, expected))
     }
 }
 
-impl FromStr for Batches {
+impl FromStr for BatchSizes {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
-        let amount = |it: &str| it.parse().ok().filter(|it: &Amount| !it.is_zero());
-        let grows = |pair: &[Amount]| match *pair {
-            [Amount::Nodes(a), Amount::Nodes(b)] => a < b,
-            [Amount::Percent(a), Amount::Percent(b)] => a < b,
+        let amount = |it: &str| it.parse().ok().filter(|it: &NodeAmount| !it.is_zero());
+        let grows = |pair: &[NodeAmount]| match *pair {
+            [NodeAmount::Nodes(a), NodeAmount::Nodes(b)] => a < b,
+            [NodeAmount::Percent(a), NodeAmount::Percent(b)] => a < b,
             _ => true,
         };
-        let read = match after_prefix(text, "each") {
+        let parsed = match after_prefix(text, "each") {
             Some(size) => amount(size).map(Self::Each),
             None => {
                 let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
                 let mut parts: Vec<_> = parts.collect();
                 parts.pop_if(|last| last.eq_ignore_ascii_case("rest"));
                 let stages: Option<Vec<_>> = parts.into_iter().map(amount).collect();
-                let fits = |it: &Vec<_>| it.len() <= MAX_STAGES && it.windows(2).all(grows);
-                stages.filter(fits).map(Self::UpTo)
+                let is_valid = |it: &Vec<_>| it.len() <= MAX_STAGES && it.windows(2).all(grows);
+                stages.filter(is_valid).map(Self::UpTo)
             }
         };
         let expected = "a growing list of up to 20 totals (10%,50%), the size of every batch (each:1), or `rest`";
-        read.ok_or_else(|| wrong(text, expected))
+        parsed.ok_or_else(|| invalid_value(text, expected))
     }
 }
 
-impl fmt::Display for Amount {
+impl fmt::Display for NodeAmount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nodes(count) => write!(f, "{count}"),
@@ -304,7 +311,7 @@ impl fmt::Display for Amount {
     }
 }
 
-impl fmt::Display for Canary {
+impl fmt::Display for CanarySelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Size(size) => size.fmt(f),
@@ -315,34 +322,37 @@ impl fmt::Display for Canary {
     }
 }
 
-impl fmt::Display for Batches {
+impl fmt::Display for BatchSizes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Each(size) => write!(f, "each:{size}"),
             Self::UpTo(stages) if stages.is_empty() => f.write_str("rest"),
             Self::UpTo(stages) => {
-                let stages: Vec<_> = stages.iter().map(Amount::to_string).collect();
+                let stages: Vec<_> = stages.iter().map(NodeAmount::to_string).collect();
                 f.write_str(&stages.join(","))
             }
         }
     }
 }
 
-impl fmt::Display for Policy {
+impl fmt::Display for RolloutPolicy {
     /// For events and the audit trail.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = |is: bool, text: &str| is.then(|| text.to_owned());
+        let flag = |is_set: bool, text: &str| is_set.then(|| text.to_owned());
         let parts = [
-            word(self.recommended, "recommended"),
+            flag(self.recommended, "recommended"),
             self.canary.as_ref().map(|it| format!("canary {it}")),
             self.batches.as_ref().map(|it| format!("batches {it}")),
             (self.max_unavailable).map(|it| format!("at most {it} unavailable")),
             self.verify_s.map(|it| format!("verify {it} s")),
-            word(self.on_failure == Some(OnFailure::Halt), "halt on failure"),
-            word(self.approval == Some(true), "approval"),
+            flag(
+                self.on_failure == Some(FailureAction::Halt),
+                "halt on failure",
+            ),
+            flag(self.approval == Some(true), "approval"),
             (self.node_deadline_s).map(|it| format!("node deadline {it} s")),
-            word(
-                self.when_quiet == Some(WhenQuiet::Proceed),
+            flag(
+                self.when_quiet == Some(LowTrafficAction::Proceed),
                 "proceed when quiet",
             ),
         ];

@@ -4,19 +4,19 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{EndpointPattern, Expectation, FindingKind};
+use super::{EndpointPattern, ExpectedFinding, FindingKind};
 use crate::{NodeId, plural};
 
 /// The node that a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Culprit {
+pub struct NodeRef {
     pub id: NodeId,
     pub name: String,
 }
 
 /// What was compared. Append at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Subject {
+pub enum FindingSubject {
     AllEndpoints,
     Endpoint {
         method: String,
@@ -29,73 +29,73 @@ pub enum Subject {
 
 /// So many of so many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Share {
-    pub some: u64,
-    pub all: u64,
+pub struct RequestShare {
+    pub count: u64,
+    pub total: u64,
 }
 
 /// Append at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reason {
+pub enum RolloutReason {
     /// Before any node has switched.
     NotPrepared {
-        node: Culprit,
+        node: NodeRef,
         text: String,
     },
     Refused {
-        node: Culprit,
+        node: NodeRef,
         text: String,
     },
     Late {
-        node: Culprit,
+        node: NodeRef,
         deadline_s: u64,
     },
     /// It fell silent after it was told to switch.
     Lost {
-        node: Culprit,
+        node: NodeRef,
     },
     /// 5xx, or calls to backends that fail.
     Errors {
-        of: Subject,
-        new: Share,
-        old: Share,
+        subject: FindingSubject,
+        new: RequestShare,
+        old: RequestShare,
     },
     /// 4xx that were next to none before.
     ClientErrors {
-        of: Subject,
-        new: Share,
-        old: Share,
+        subject: FindingSubject,
+        new: RequestShare,
+        old: RequestShare,
     },
     /// 401, 403 and 429 that have gone.
     RejectionsGone {
-        of: Subject,
-        new: Share,
-        old: Share,
+        subject: FindingSubject,
+        new: RequestShare,
+        old: RequestShare,
     },
     Slow {
-        of: Subject,
+        subject: FindingSubject,
         new_p99_ms: u64,
         old_p99_ms: u64,
     },
     Restarts {
-        node: Culprit,
+        node: NodeRef,
         restarts: u64,
     },
     Memory {
-        node: Culprit,
+        node: NodeRef,
         from_mib: u64,
         to_mib: u64,
         old_mib: u64,
     },
     NoTraffic {
-        node: Culprit,
+        node: NodeRef,
         others: u64,
     },
     NoStatistics,
     /// Old nodes fail as much as new ones.
     Backend {
-        new: Share,
-        old: Share,
+        new: RequestShare,
+        old: RequestShare,
     },
     Paused {
         by: String,
@@ -105,7 +105,7 @@ pub enum Reason {
     },
     /// As `Slow`, for a lower percentile.
     SlowPercentile {
-        of: Subject,
+        subject: FindingSubject,
         percentile: u8,
         new_ms: u64,
         old_ms: u64,
@@ -120,18 +120,18 @@ pub enum Reason {
     },
     /// 3xx other than 304.
     Redirects {
-        of: Subject,
-        new: Share,
-        old: Share,
+        subject: FindingSubject,
+        new: RequestShare,
+        old: RequestShare,
     },
     /// The old nodes have served so many requests for an endpoint that the change removes.
     RemovedInUse {
-        of: Subject,
+        subject: FindingSubject,
         requests: u64,
     },
 }
 
-impl Reason {
+impl RolloutReason {
     /// Stable, for programs.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -157,7 +157,7 @@ impl Reason {
         }
     }
 
-    pub fn node(&self) -> Option<&Culprit> {
+    pub fn node(&self) -> Option<&NodeRef> {
         match self {
             Self::NotPrepared { node, .. }
             | Self::Refused { node, .. }
@@ -170,31 +170,31 @@ impl Reason {
         }
     }
 
-    pub fn subject(&self) -> Option<&Subject> {
+    pub fn subject(&self) -> Option<&FindingSubject> {
         match self {
-            Self::Errors { of, .. }
-            | Self::ClientErrors { of, .. }
-            | Self::Redirects { of, .. }
-            | Self::RemovedInUse { of, .. }
-            | Self::RejectionsGone { of, .. }
-            | Self::Slow { of, .. }
-            | Self::SlowPercentile { of, .. } => Some(of),
+            Self::Errors { subject, .. }
+            | Self::ClientErrors { subject, .. }
+            | Self::Redirects { subject, .. }
+            | Self::RemovedInUse { subject, .. }
+            | Self::RejectionsGone { subject, .. }
+            | Self::Slow { subject, .. }
+            | Self::SlowPercentile { subject, .. } => Some(subject),
             _ => None,
         }
     }
 
     /// Its kind, if it is one that a publisher can expect.
-    pub fn finding(&self) -> Option<FindingKind> {
+    pub fn finding_kind(&self) -> Option<FindingKind> {
         FindingKind::ALL
             .into_iter()
             .find(|it| it.name() == self.kind())
     }
 
     /// The expectation that excuses exactly this finding, if there is one.
-    pub fn expectation(&self) -> Option<Expectation> {
+    pub fn expectation(&self) -> Option<ExpectedFinding> {
         let endpoint = match self.subject() {
-            None | Some(Subject::AllEndpoints) => None,
-            Some(Subject::Endpoint { method, path }) if path.starts_with('/') => {
+            None | Some(FindingSubject::AllEndpoints) => None,
+            Some(FindingSubject::Endpoint { method, path }) if path.starts_with('/') => {
                 Some(EndpointPattern {
                     method: Some(method.clone()),
                     path: path.clone(),
@@ -202,8 +202,8 @@ impl Reason {
             }
             Some(_) => return None,
         };
-        let kind = self.finding()?;
-        Some(Expectation { kind, endpoint })
+        let kind = self.finding_kind()?;
+        Some(ExpectedFinding { kind, endpoint })
     }
 
     /// Whether the rollout goes on by itself when the cause is gone.
@@ -213,7 +213,7 @@ impl Reason {
 
     /// Whether it says that the content is bad, rather than that something happened to a machine or a pipeline.
     pub(crate) fn is_judgement(&self) -> bool {
-        self.finding().is_some() || matches!(self, Self::CheckFailed { .. })
+        self.finding_kind().is_some() || matches!(self, Self::CheckFailed { .. })
     }
 
     /// The feature level from which it can be stored.
@@ -236,7 +236,7 @@ impl Reason {
     }
 
     /// Whether clients noticed, or would on the nodes that have switched.
-    pub fn hurts_clients(&self) -> bool {
+    pub fn affects_clients(&self) -> bool {
         self.subject().is_some() || matches!(self, Self::Restarts { .. } | Self::Lost { .. })
     }
 
@@ -252,7 +252,7 @@ impl Reason {
     }
 
     /// Whether it is about a node that did not switch, as opposed to how the switched ones serve.
-    pub(crate) fn is_of_switching(&self) -> bool {
+    pub(crate) fn is_switch_failure(&self) -> bool {
         matches!(
             self,
             Self::Refused { .. } | Self::Late { .. } | Self::Lost { .. }
@@ -260,13 +260,13 @@ impl Reason {
     }
 
     /// The same finding, whatever its figures.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn is_same_finding(&self, other: &Self) -> bool {
         (self.kind(), self.subject(), self.check_name())
             == (other.kind(), other.subject(), other.check_name())
     }
 }
 
-impl fmt::Display for Subject {
+impl fmt::Display for FindingSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AllEndpoints => f.write_str("all endpoints"),
@@ -278,10 +278,10 @@ impl fmt::Display for Subject {
     }
 }
 
-impl fmt::Display for Share {
+impl fmt::Display for RequestShare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tenths = (u128::from(self.some) * 2_000 / u128::from(self.all.max(1))).div_ceil(2);
-        match (tenths, self.some) {
+        let tenths = (u128::from(self.count) * 2_000 / u128::from(self.total.max(1))).div_ceil(2);
+        match (tenths, self.count) {
             (0, 1..) => f.write_str("< 0.1 %"),
             (0 | 100.., _) => write!(f, "{} %", tenths / 10),
             _ => write!(f, "{}.{} %", tenths / 10, tenths % 10),
@@ -289,23 +289,26 @@ impl fmt::Display for Share {
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for RolloutReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shares = |of, new: &Share, verb, old: &Share| {
-            let Share { some, all } = new;
-            write!(f, "{of}: {new} {verb} with the change ({some} of {all}), ")?;
-            if old.all == 0 {
+        let mut shares = |subject, new: &RequestShare, verb, old: &RequestShare| {
+            let RequestShare { count, total } = new;
+            write!(
+                f,
+                "{subject}: {new} {verb} with the change ({count} of {total}), "
+            )?;
+            if old.total == 0 {
                 f.write_str("and there are no requests to compare with")
             } else {
                 write!(f, "{old} without it")
             }
         };
         match self {
-            Self::Errors { of, new, old } => shares(of, new, "fail", old),
-            Self::ClientErrors { of, new, old } => shares(of, new, "get 4xx", old),
-            Self::Redirects { of, new, old } => shares(of, new, "are redirected", old),
-            Self::RejectionsGone { of, new, old } => {
-                shares(of, new, "get 401, 403 or 429", old)?;
+            Self::Errors { subject, new, old } => shares(subject, new, "fail", old),
+            Self::ClientErrors { subject, new, old } => shares(subject, new, "get 4xx", old),
+            Self::Redirects { subject, new, old } => shares(subject, new, "are redirected", old),
+            Self::RejectionsGone { subject, new, old } => {
+                shares(subject, new, "get 401, 403 or 429", old)?;
                 f.write_str("; was a validator or a rate limit lost?")
             }
             Self::NotPrepared { node, text } => write!(f, "{} cannot take it: {text}", node.name),
@@ -315,12 +318,12 @@ impl fmt::Display for Reason {
             }
             Self::Lost { node } => write!(f, "{} became unreachable after its switch", node.name),
             Self::Slow {
-                of,
+                subject,
                 new_p99_ms,
                 old_p99_ms,
             } => write!(
                 f,
-                "{of}: p99 is {new_p99_ms} ms with the change, {old_p99_ms} ms without it"
+                "{subject}: p99 is {new_p99_ms} ms with the change, {old_p99_ms} ms without it"
             ),
             Self::Restarts { node, restarts } => {
                 let times = plural(restarts, "time");
@@ -336,9 +339,9 @@ impl fmt::Display for Reason {
                 "memory on {} grew from {from_mib} to {to_mib} MiB; without the change a node uses {old_mib} MiB",
                 node.name
             ),
-            Self::RemovedInUse { of, requests } => write!(
+            Self::RemovedInUse { subject, requests } => write!(
                 f,
-                "{of} is removed, but the old nodes served {requests} requests for it"
+                "{subject} is removed, but the old nodes served {requests} requests for it"
             ),
             Self::NoTraffic { node, others } => write!(
                 f,
@@ -348,7 +351,7 @@ impl fmt::Display for Reason {
             Self::NoStatistics => f.write_str(
                 "the switched nodes send no statistics to judge by; check their logs and clocks",
             ),
-            Self::Backend { new, old } if old.part() * 2.0 < new.part() => write!(
+            Self::Backend { new, old } if old.fraction() * 2.0 < new.fraction() => write!(
                 f,
                 "{new} of requests fail, {old} did before, and the change does not explain that, so a backend may be to blame"
             ),
@@ -357,13 +360,13 @@ impl fmt::Display for Reason {
                 "{new} of requests fail with the change and {old} without it, so a backend is to blame"
             ),
             Self::SlowPercentile {
-                of,
+                subject,
                 percentile,
                 new_ms,
                 old_ms,
             } => write!(
                 f,
-                "{of}: p{percentile} is {new_ms} ms with the change, {old_ms} ms without it"
+                "{subject}: p{percentile} is {new_ms} ms with the change, {old_ms} ms without it"
             ),
             Self::CheckFailed { name, text } => write!(f, "check {name} failed: {text}"),
             Self::CheckUnreachable { name, text } => {

@@ -3,17 +3,17 @@
 use serde::Deserialize;
 use sketches_ddsketch::Config;
 
-use crate::Sketch;
+use crate::LatencySketch;
 
 /// Keys beyond these mean no latency: 1e-9 ms and 31 years.
-const KEYS: std::ops::RangeInclusive<i32> = -1_100..=1_500;
+const KEY_RANGE: std::ops::RangeInclusive<i32> = -1_100..=1_500;
 
 /// The stored form, field by field.
 #[derive(Deserialize)]
-struct Stored {
+struct SerializedSketch {
     config: (u32, f64, f64, f64, i32),
-    positive: Store,
-    negative: Store,
+    positive: SerializedBinStore,
+    negative: SerializedBinStore,
     _min: f64,
     _max: f64,
     sum: f64,
@@ -21,7 +21,7 @@ struct Stored {
 }
 
 #[derive(Deserialize)]
-struct Store {
+struct SerializedBinStore {
     bins: Vec<u64>,
     count: u64,
     _min_key: i32,
@@ -33,7 +33,7 @@ struct Store {
 
 /// What is kept of a sketch.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Bins {
+pub(super) struct SketchBins {
     pub sum_us: u64,
     pub zeros: u64,
     /// Keys in order, no empty bins.
@@ -41,25 +41,26 @@ pub(super) struct Bins {
 }
 
 /// Empty for a sketch of another resolution: its counters still count.
-pub(super) fn bins(sketch: &Sketch) -> Bins {
+pub(super) fn extract_bins(sketch: &LatencySketch) -> SketchBins {
     let stored = postcard::to_stdvec(sketch).ok();
-    let stored: Option<Stored> = stored.and_then(|bytes| postcard::from_bytes(&bytes).ok());
+    let stored: Option<SerializedSketch> =
+        stored.and_then(|bytes| postcard::from_bytes(&bytes).ok());
     let Some(stored) = stored.filter(|it| it.config.1 == Config::defaults().gamma) else {
-        return Bins::default();
+        return SketchBins::default();
     };
-    let mut out = Bins {
+    let mut out = SketchBins {
         sum_us: (stored.sum.max(0.0) * 1000.0).round() as u64,
         // A latency below nothing is a clock's step.
         zeros: stored.zeros + stored.negative.count,
         bins: Vec::new(),
     };
-    for (at, count) in stored.positive.bins.iter().enumerate() {
+    for (index, count) in stored.positive.bins.iter().enumerate() {
         if *count == 0 {
             continue;
         }
-        let key = i32::try_from(at).unwrap_or(i32::MAX);
+        let key = i32::try_from(index).unwrap_or(i32::MAX);
         let key = key.saturating_add(stored.positive.offset);
-        let key = key.clamp(*KEYS.start(), *KEYS.end());
+        let key = key.clamp(*KEY_RANGE.start(), *KEY_RANGE.end());
         match out.bins.last_mut() {
             Some((last, sum)) if *last == key => *sum += count,
             _ => out.bins.push((key, *count)),
@@ -69,7 +70,7 @@ pub(super) fn bins(sketch: &Sketch) -> Bins {
 }
 
 /// The value that a bin stands for, in milliseconds.
-pub(super) fn value(key: i32) -> f64 {
+pub(super) fn bin_value_ms(key: i32) -> f64 {
     Config::defaults().value(key)
 }
 

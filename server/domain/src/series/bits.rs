@@ -5,23 +5,23 @@
 pub(super) struct BitWriter {
     out: Vec<u8>,
     /// Fewer than 32 bits, which are not written yet.
-    held: u64,
-    count: u32,
+    buffer: u64,
+    buffered_bits: u32,
 }
 
 /// Reads them in the same order. Behind the end are zeros.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BitReader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
 /// How many bits a number has; none for 0.
-pub(super) fn length(value: u64) -> u32 {
+pub(super) fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
 }
 
-fn lowest(value: u64, count: u32) -> u64 {
+fn low_bits(value: u64, count: u32) -> u64 {
     value & ((1 << count) - 1)
 }
 
@@ -36,75 +36,78 @@ impl BitWriter {
 
     /// At most 33 bits.
     #[inline]
-    fn few(&mut self, value: u64, count: u32) {
-        self.held |= lowest(value, count) << self.count;
-        self.count += count;
-        if self.count >= 32 {
-            self.out.extend((self.held as u32).to_le_bytes());
-            self.held >>= 32;
-            self.count -= 32;
+    fn write_short(&mut self, value: u64, count: u32) {
+        self.buffer |= low_bits(value, count) << self.buffered_bits;
+        self.buffered_bits += count;
+        if self.buffered_bits >= 32 {
+            self.out.extend((self.buffer as u32).to_le_bytes());
+            self.buffer >>= 32;
+            self.buffered_bits -= 32;
         }
     }
 
     /// The lowest `count` bits.
     #[inline]
-    pub fn low(&mut self, value: u64, count: u32) {
-        self.few(value, count.min(32));
+    pub fn write_bits(&mut self, value: u64, count: u32) {
+        self.write_short(value, count.min(32));
         if count > 32 {
-            self.few(value >> 32, count - 32);
+            self.write_short(value >> 32, count - 32);
         }
     }
 
     /// So many zeros, a one, and the lowest `count` bits.
     #[inline]
-    fn unary(&mut self, mut zeros: u64, value: u64, count: u32) {
+    fn write_unary(&mut self, mut zeros: u64, value: u64, count: u32) {
         if zeros + u64::from(count) <= 32 {
             // Most are short: a day of a thousand nodes has some hundred million of them.
             let zeros = zeros as u32;
-            return self.few((lowest(value, count) << 1 | 1) << zeros, zeros + 1 + count);
+            return self.write_short(
+                (low_bits(value, count) << 1 | 1) << zeros,
+                zeros + 1 + count,
+            );
         }
         while zeros >= 32 {
-            self.few(0, 32);
+            self.write_short(0, 32);
             zeros -= 32;
         }
-        self.few(1 << zeros, zeros as u32 + 1);
-        self.low(value, count);
+        self.write_short(1 << zeros, zeros as u32 + 1);
+        self.write_bits(value, count);
     }
 
     /// For what is mostly 0 or 1: its length in unary, and its bits below the highest (Elias' gamma code).
-    pub fn small(&mut self, value: u64) {
-        let length = length(value);
-        self.unary(length.into(), value, length.saturating_sub(1));
+    pub fn write_gamma(&mut self, value: u64) {
+        let length = bit_length(value);
+        self.write_unary(length.into(), value, length.saturating_sub(1));
     }
 
     /// For what may be large: the length is written as a small number (Elias' delta code).
-    pub fn number(&mut self, value: u64) {
-        let length = length(value);
-        self.small(length.into());
-        self.low(value, length.saturating_sub(1));
+    pub fn write_delta(&mut self, value: u64) {
+        let length = bit_length(value);
+        self.write_gamma(length.into());
+        self.write_bits(value, length.saturating_sub(1));
     }
 
     /// For numbers around 2 to the power of `low`: those bits as they are, the rest in unary (Rice's code).
-    pub fn around(&mut self, value: u64, low: u32) {
-        self.unary(value >> low, value, low);
+    pub fn write_rice(&mut self, value: u64, low: u32) {
+        self.write_unary(value >> low, value, low);
     }
 
     pub fn finish(mut self) -> Vec<u8> {
-        let left = self.count.div_ceil(8) as usize;
-        self.out.extend(&self.held.to_le_bytes()[..left]);
+        let remaining = self.buffered_bits.div_ceil(8) as usize;
+        self.out.extend(&self.buffer.to_le_bytes()[..remaining]);
         self.out
     }
 }
 
 impl<'a> BitReader<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0 }
+        Self { bytes, position: 0 }
     }
 
     /// The next 57 bits, or some more.
     #[inline]
-    fn ahead(&self) -> u64 {
-        let rest = self.bytes.get(self.at / 8..).unwrap_or_default();
+    fn peek(&self) -> u64 {
+        let rest = self.bytes.get(self.position / 8..).unwrap_or_default();
         let word = match rest.first_chunk() {
             Some(word) => u64::from_le_bytes(*word),
             None => {
@@ -113,65 +116,65 @@ impl<'a> BitReader<'a> {
                 u64::from_le_bytes(word)
             }
         };
-        word >> (self.at % 8)
+        word >> (self.position % 8)
     }
 
     #[inline]
-    fn few(&mut self, count: u32) -> u64 {
-        let value = lowest(self.ahead(), count);
-        self.at += count as usize;
+    fn read_short(&mut self, count: u32) -> u64 {
+        let value = low_bits(self.peek(), count);
+        self.position += count as usize;
         value
     }
 
     #[inline]
-    pub fn low(&mut self, count: u32) -> u64 {
-        let value = self.few(count.min(32));
+    pub fn read_bits(&mut self, count: u32) -> u64 {
+        let value = self.read_short(count.min(32));
         match count > 32 {
-            true => value | (self.few(count - 32) << 32),
+            true => value | (self.read_short(count - 32) << 32),
             false => value,
         }
     }
 
     #[inline]
-    fn unary(&mut self) -> u64 {
-        let mut before = 0;
-        while self.at < 8 * self.bytes.len() {
-            let zeros = self.ahead().trailing_zeros();
+    fn read_unary(&mut self) -> u64 {
+        let mut skipped = 0;
+        while self.position < 8 * self.bytes.len() {
+            let zeros = self.peek().trailing_zeros();
             if zeros < 57 {
-                self.at += zeros as usize + 1;
-                return before + u64::from(zeros);
+                self.position += zeros as usize + 1;
+                return skipped + u64::from(zeros);
             }
-            self.at += 57;
-            before += 57;
+            self.position += 57;
+            skipped += 57;
         }
-        before
+        skipped
     }
 
     /// A number of this length.
     #[inline]
-    fn of_length(&mut self, length: u64) -> u64 {
+    fn read_with_length(&mut self, length: u64) -> u64 {
         match length.min(64) as u32 {
             0 => 0,
-            length => (1 << (length - 1)) | self.low(length - 1),
+            length => (1 << (length - 1)) | self.read_bits(length - 1),
         }
     }
 
     #[inline]
-    pub fn small(&mut self) -> u64 {
-        let length = self.unary();
-        self.of_length(length)
+    pub fn read_gamma(&mut self) -> u64 {
+        let length = self.read_unary();
+        self.read_with_length(length)
     }
 
     #[inline]
-    pub fn number(&mut self) -> u64 {
-        let length = self.small();
-        self.of_length(length)
+    pub fn read_delta(&mut self) -> u64 {
+        let length = self.read_gamma();
+        self.read_with_length(length)
     }
 
     #[inline]
-    pub fn around(&mut self, low: u32) -> u64 {
-        let high = self.unary();
-        (high << low) | self.low(low)
+    pub fn read_rice(&mut self, low: u32) -> u64 {
+        let high = self.read_unary();
+        (high << low) | self.read_bits(low)
     }
 }
 
@@ -183,31 +186,31 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(
+        fn every_code_round_trips(
             values in prop::collection::vec((0..4_u8, any::<u64>(), 0..64_u32), 0..200),
         ) {
             let values: Vec<_> = values.into_iter().map(|(code, value, less)| {
                 // Rice's code grows with what is above its low bits.
-                let low = length(value >> less).saturating_sub(6);
+                let low = bit_length(value >> less).saturating_sub(6);
                 (code, value >> less, low)
             }).collect();
             let mut out = BitWriter::default();
             for (code, value, low) in &values {
                 match code {
-                    0 => out.small(*value),
-                    1 => out.number(*value),
-                    2 => out.around(*value, *low),
-                    _ => out.low(*value, length(*value)),
+                    0 => out.write_gamma(*value),
+                    1 => out.write_delta(*value),
+                    2 => out.write_rice(*value, *low),
+                    _ => out.write_bits(*value, bit_length(*value)),
                 }
             }
             let bytes = out.finish();
             let mut reader = BitReader::new(&bytes);
             for (code, value, low) in &values {
                 let read = match code {
-                    0 => reader.small(),
-                    1 => reader.number(),
-                    2 => reader.around(*low),
-                    _ => reader.low(length(*value)),
+                    0 => reader.read_gamma(),
+                    1 => reader.read_delta(),
+                    2 => reader.read_rice(*low),
+                    _ => reader.read_bits(bit_length(*value)),
                 };
                 prop_assert_eq!(read, *value);
             }

@@ -4,23 +4,24 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::bits::{BitReader, BitWriter, length};
-use super::merged::Merged;
+use super::bits::{BitReader, BitWriter, bit_length};
+use super::merged::MergedSeries;
 use super::packed::{
-    Body, Cells, Header, Kind, Packed, Writer, read_body, unzigzag, write_body, zigzag,
+    PackedSeries, PackedWindow, SeriesBody, SeriesKind, WindowHeader, WindowWriter, read_body,
+    unzigzag, write_body, zigzag,
 };
 
 /// Beyond it shapes that nobody has any more are given up.
 const MAX_SHAPES: usize = 16_000;
 /// First bit of a window that is kept as it is.
-const PLAIN: u8 = 1;
+const RAW_MARKER: u8 = 1;
 /// Behind it stand its length, and its bytes.
-const PLAIN_HEAD: usize = 5;
+const RAW_HEADER_BYTES: usize = 5;
 
 /// What series of many windows have in common: kind, names, and what they count.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Shape {
-    kind: Kind,
+struct SeriesShape {
+    kind: SeriesKind,
     first: Box<str>,
     second: Box<str>,
     /// Ids of the counters.
@@ -29,34 +30,34 @@ struct Shape {
 
 /// In order, as series are in a window.
 #[derive(Debug, Default)]
-pub(super) struct Shapes(Vec<Shape>);
+pub(super) struct ShapeDictionary(Vec<SeriesShape>);
 
-impl Shape {
-    fn key(&self) -> (Kind, &str, &str, &[u64]) {
+impl SeriesShape {
+    fn key(&self) -> (SeriesKind, &str, &str, &[u64]) {
         (self.kind, &self.first, &self.second, &self.ids)
     }
 }
 
-impl Shapes {
+impl ShapeDictionary {
     /// Shapes for all of these windows: those of `before` where they do.
-    pub fn of<'w>(
-        windows: impl Iterator<Item = &'w Packed> + Clone,
-        before: &Arc<Self>,
+    pub fn covering<'w>(
+        windows: impl Iterator<Item = &'w PackedWindow> + Clone,
+        previous: &Arc<Self>,
     ) -> Arc<Self> {
         let mut new = BTreeSet::new();
         let mut ids = Vec::new();
         for window in windows.clone() {
             let mut next = 0;
-            for cells in window.series() {
+            for series in window.series() {
                 ids.clear();
-                ids.extend(cells.counters().map(|(id, _)| id));
-                match before.find(&cells, &ids, next) {
-                    Some(at) => next = at + 1,
+                ids.extend(series.counters().map(|(id, _)| id));
+                match previous.find(&series, &ids, next) {
+                    Some(index) => next = index + 1,
                     None => {
-                        new.insert(Shape {
-                            kind: cells.kind,
-                            first: cells.first.into(),
-                            second: cells.second.into(),
+                        new.insert(SeriesShape {
+                            kind: series.kind,
+                            first: series.first.into(),
+                            second: series.second.into(),
                             ids: ids.as_slice().into(),
                         });
                     }
@@ -64,18 +65,18 @@ impl Shapes {
             }
         }
         if new.is_empty() {
-            return before.clone();
+            return previous.clone();
         }
-        if before.0.len() > MAX_SHAPES {
-            return Self::of(windows, &Arc::default());
+        if previous.0.len() > MAX_SHAPES {
+            return Self::covering(windows, &Arc::default());
         }
-        new.extend(before.0.iter().cloned());
+        new.extend(previous.0.iter().cloned());
         Arc::new(Self(new.into_iter().collect()))
     }
 
     /// Place of a series' shape, which is mostly `next`.
-    fn find(&self, cells: &Cells<'_>, ids: &[u64], next: usize) -> Option<usize> {
-        let key = (cells.kind, cells.first, cells.second, ids);
+    fn find(&self, series: &PackedSeries<'_>, ids: &[u64], next: usize) -> Option<usize> {
+        let key = (series.kind, series.first, series.second, ids);
         if self.0.get(next).is_some_and(|shape| shape.key() == key) {
             return Some(next);
         }
@@ -85,52 +86,56 @@ impl Shapes {
 }
 
 /// The window in few bytes.
-pub(super) fn compact(window: &Packed, shapes: &Shapes) -> Vec<u8> {
+pub(super) fn compact(window: &PackedWindow, shapes: &ShapeDictionary) -> Vec<u8> {
     // Most take less than half of what they did.
     let mut out = BitWriter::with_capacity(window.0.len() / 2);
     let written = write(window, shapes, &mut out).map(|()| out.finish());
     // Whatever another version may have written otherwise must come back as it was.
-    let exact = written.filter(|bytes| restore(bytes, shapes) == *window);
-    exact.unwrap_or_else(|| {
-        let mut plain = vec![PLAIN];
-        plain.extend((window.0.len() as u32).to_le_bytes());
-        plain.extend_from_slice(&window.0);
-        plain
+    let verified = written.filter(|bytes| restore(bytes, shapes) == *window);
+    verified.unwrap_or_else(|| {
+        let mut raw = vec![RAW_MARKER];
+        raw.extend((window.0.len() as u32).to_le_bytes());
+        raw.extend_from_slice(&window.0);
+        raw
     })
 }
 
 /// The window as it was. There may be others behind it.
-pub(super) fn restore(bytes: &[u8], shapes: &Shapes) -> Packed {
-    let Some(mut reader) = Reader::begin(bytes, shapes) else {
-        return plain(bytes);
+pub(super) fn restore(bytes: &[u8], shapes: &ShapeDictionary) -> PackedWindow {
+    let Some(mut reader) = CompactReader::new(bytes, shapes) else {
+        return read_raw(bytes);
     };
-    let mut writer = Writer::new(reader.header);
-    let (mut body, mut out) = (Figures::default(), Vec::new());
-    while let Some(shape) = reader.series(&mut body) {
+    let mut writer = WindowWriter::new(reader.header);
+    let (mut body, mut out) = (DecodedBody::default(), Vec::new());
+    while let Some(shape) = reader.next_series(&mut body) {
         out.clear();
         let sums = (body.sum_us, body.zeros);
         write_body(&body.counters, sums, &body.bins, &mut out);
-        writer.series((shape.kind, &shape.first, &shape.second), &out);
+        writer.push_series((shape.kind, &shape.first, &shape.second), &out);
     }
     writer.finish()
 }
 
 /// Adds a window's total, without restoring the window. Its header.
-pub(super) fn add_total(bytes: &[u8], shapes: &Shapes, merged: &mut Merged) -> Header {
-    let Some(mut reader) = Reader::begin(bytes, shapes) else {
-        return plain(bytes).add_total(merged);
+pub(super) fn add_total(
+    bytes: &[u8],
+    shapes: &ShapeDictionary,
+    merged: &mut MergedSeries,
+) -> WindowHeader {
+    let Some(mut reader) = CompactReader::new(bytes, shapes) else {
+        return read_raw(bytes).add_total(merged);
     };
     // It is the first. A day of a hundred nodes has 144,000 of them, so nothing is laid out in between.
-    if let Some(shape) = reader.shape()
-        && shape.kind == Kind::Total
+    if let Some(shape) = reader.next_shape()
+        && shape.kind == SeriesKind::Total
     {
         for id in &shape.ids {
-            merged.count(*id, reader.bits.number());
+            merged.increment(*id, reader.bits.read_delta());
         }
-        merged.add_body(Body {
+        merged.add_body(SeriesBody {
             counters: [],
-            sum_us: reader.bits.number(),
-            zeros: reader.bits.number(),
+            sum_us: reader.bits.read_delta(),
+            zeros: reader.bits.read_delta(),
             bins: read_bins(&mut reader.bits),
         });
     }
@@ -138,46 +143,51 @@ pub(super) fn add_total(bytes: &[u8], shapes: &Shapes, merged: &mut Merged) -> H
 }
 
 /// The same without the total.
-pub(super) fn header_of(bytes: &[u8], shapes: &Shapes) -> Header {
-    let reader = Reader::begin(bytes, shapes);
-    reader.map_or_else(|| plain(bytes).header(), |reader| reader.header)
+pub(super) fn header_of(bytes: &[u8], shapes: &ShapeDictionary) -> WindowHeader {
+    let reader = CompactReader::new(bytes, shapes);
+    reader.map_or_else(|| read_raw(bytes).header(), |reader| reader.header)
 }
 
 /// What the window takes as it was.
-pub(super) fn length_of(bytes: &[u8], shapes: &Shapes) -> u64 {
-    let reader = Reader::begin(bytes, shapes);
-    reader.map_or_else(|| plain(bytes).len(), |reader| reader.length)
+pub(super) fn packed_len(bytes: &[u8], shapes: &ShapeDictionary) -> u64 {
+    let reader = CompactReader::new(bytes, shapes);
+    reader.map_or_else(|| read_raw(bytes).len(), |reader| reader.length)
 }
 
-fn plain(bytes: &[u8]) -> Packed {
-    let head = bytes.get(1..PLAIN_HEAD).unwrap_or_default();
+fn read_raw(bytes: &[u8]) -> PackedWindow {
+    let head = bytes.get(1..RAW_HEADER_BYTES).unwrap_or_default();
     let length = head.try_into().map_or(0, u32::from_le_bytes) as usize;
-    let window = bytes.get(PLAIN_HEAD..PLAIN_HEAD + length);
-    Packed(window.unwrap_or_default().to_vec().into())
+    let window = bytes.get(RAW_HEADER_BYTES..RAW_HEADER_BYTES + length);
+    PackedWindow(window.unwrap_or_default().to_vec().into())
 }
 
 /// `None` where something is not in order.
-fn write(window: &Packed, shapes: &Shapes, out: &mut BitWriter) -> Option<()> {
-    out.low(0, 1);
-    out.number(window.len());
-    let it = window.header();
-    for value in [it.covered_ms, it.cpu_ms, it.memory_bytes, it.connections] {
-        out.number(value);
+fn write(window: &PackedWindow, shapes: &ShapeDictionary, out: &mut BitWriter) -> Option<()> {
+    out.write_bits(0, 1);
+    out.write_delta(window.len());
+    let header = window.header();
+    for value in [
+        header.covered_ms,
+        header.cpu_ms,
+        header.memory_bytes,
+        header.connections,
+    ] {
+        out.write_delta(value);
     }
-    out.number(it.restarts);
-    out.number(window.series().count() as u64);
+    out.write_delta(header.restarts);
+    out.write_delta(window.series().count() as u64);
     let (mut next, mut bins) = (0, Vec::new());
-    for cells in window.series() {
-        let body = read_body(cells.body);
+    for series in window.series() {
+        let body = read_body(series.body);
         let (ids, counts): (Vec<_>, Vec<_>) = body.counters.unzip();
-        let at = shapes.find(&cells, &ids, next)?;
-        out.small(at.checked_sub(next)? as u64);
-        next = at + 1;
+        let index = shapes.find(&series, &ids, next)?;
+        out.write_gamma(index.checked_sub(next)? as u64);
+        next = index + 1;
         for count in &counts {
-            out.number(*count);
+            out.write_delta(*count);
         }
-        out.number(body.sum_us);
-        out.number(body.zeros);
+        out.write_delta(body.sum_us);
+        out.write_delta(body.zeros);
         bins.clear();
         bins.extend(body.bins);
         write_bins(&bins, out)?;
@@ -186,54 +196,54 @@ fn write(window: &Packed, shapes: &Shapes, out: &mut BitWriter) -> Option<()> {
 }
 
 fn write_bins(bins: &[(i64, u64)], out: &mut BitWriter) -> Option<()> {
-    out.number(bins.len() as u64);
+    out.write_delta(bins.len() as u64);
     let Some((first, _)) = bins.first() else {
         return Some(());
     };
-    out.number(zigzag(*first));
+    out.write_delta(zigzag(*first));
     let total = bins.iter().fold(0, |sum: u64, it| sum.saturating_add(it.1));
-    let low = length(total / bins.len() as u64 * 2 / 3).saturating_sub(1);
-    out.number(low.into());
-    let mut least = *first;
+    let low = bit_length(total / bins.len() as u64 * 2 / 3).saturating_sub(1);
+    out.write_delta(low.into());
+    let mut min_key = *first;
     for (key, count) in bins {
-        out.small(u64::try_from(key - least).ok()?);
-        out.around(count.checked_sub(1)?, low);
-        least = key + 1;
+        out.write_gamma(u64::try_from(key - min_key).ok()?);
+        out.write_rice(count.checked_sub(1)?, low);
+        min_key = key + 1;
     }
     Some(())
 }
 
 /// Counters and latencies of a series.
-type Figures = Body<Vec<(u64, u64)>, Vec<(i64, u64)>>;
+type DecodedBody = SeriesBody<Vec<(u64, u64)>, Vec<(i64, u64)>>;
 
 /// Reads one window series by series.
-struct Reader<'a> {
+struct CompactReader<'a> {
     bits: BitReader<'a>,
-    shapes: &'a Shapes,
+    shapes: &'a ShapeDictionary,
     /// What the window takes as it was.
     length: u64,
-    header: Header,
-    left: u64,
+    header: WindowHeader,
+    remaining: u64,
     next: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> CompactReader<'a> {
     /// `None` for one that is kept as it is.
-    fn begin(bytes: &'a [u8], shapes: &'a Shapes) -> Option<Self> {
+    fn new(bytes: &'a [u8], shapes: &'a ShapeDictionary) -> Option<Self> {
         let mut bits = BitReader::new(bytes);
-        if bits.low(1) != 0 {
+        if bits.read_bits(1) != 0 {
             return None;
         }
-        let length = bits.number();
-        let header = Header {
-            covered_ms: bits.number(),
-            cpu_ms: bits.number(),
-            memory_bytes: bits.number(),
-            connections: bits.number(),
-            restarts: bits.number(),
+        let length = bits.read_delta();
+        let header = WindowHeader {
+            covered_ms: bits.read_delta(),
+            cpu_ms: bits.read_delta(),
+            memory_bytes: bits.read_delta(),
+            connections: bits.read_delta(),
+            restarts: bits.read_delta(),
         };
         Some(Self {
-            left: bits.number(),
+            remaining: bits.read_delta(),
             bits,
             shapes,
             length,
@@ -243,21 +253,21 @@ impl<'a> Reader<'a> {
     }
 
     /// Begins the next series.
-    fn shape(&mut self) -> Option<&'a Shape> {
-        self.left = self.left.checked_sub(1)?;
-        let at = self.next + self.bits.small() as usize;
-        self.next = at + 1;
-        self.shapes.0.get(at)
+    fn next_shape(&mut self) -> Option<&'a SeriesShape> {
+        self.remaining = self.remaining.checked_sub(1)?;
+        let index = self.next + self.bits.read_gamma() as usize;
+        self.next = index + 1;
+        self.shapes.0.get(index)
     }
 
-    fn series(&mut self, body: &mut Figures) -> Option<&'a Shape> {
-        let shape = self.shape()?;
+    fn next_series(&mut self, body: &mut DecodedBody) -> Option<&'a SeriesShape> {
+        let shape = self.next_shape()?;
         let bits = &mut self.bits;
         body.counters.clear();
-        let counters = shape.ids.iter().map(|id| (*id, bits.number()));
+        let counters = shape.ids.iter().map(|id| (*id, bits.read_delta()));
         body.counters.extend(counters);
-        body.sum_us = bits.number();
-        body.zeros = bits.number();
+        body.sum_us = bits.read_delta();
+        body.zeros = bits.read_delta();
         body.bins.clear();
         body.bins.extend(read_bins(bits));
         Some(shape)
@@ -266,14 +276,14 @@ impl<'a> Reader<'a> {
 
 /// All of them must be taken before anything else is read.
 fn read_bins(bits: &mut BitReader<'_>) -> impl Iterator<Item = (i64, u64)> {
-    let count = bits.number();
-    let (mut least, low) = match count {
+    let count = bits.read_delta();
+    let (mut min_key, low) = match count {
         0 => (0, 0),
-        _ => (unzigzag(bits.number()), bits.number() as u32),
+        _ => (unzigzag(bits.read_delta()), bits.read_delta() as u32),
     };
     (0..count).map(move |_| {
-        let key = least + bits.small() as i64;
-        least = key + 1;
-        (key, bits.around(low) + 1)
+        let key = min_key + bits.read_gamma() as i64;
+        min_key = key + 1;
+        (key, bits.read_rice(low) + 1)
     })
 }

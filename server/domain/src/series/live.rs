@@ -7,32 +7,32 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::numbers::Numbers;
-use super::query::{SMALL_FLEET, answer};
-use super::source::{LiveWindows, Source};
+use super::name_interner::NameInterner;
+use super::query::{MAX_DETAILED_NODES, execute_query};
+use super::source::{LiveWindows, WindowSource};
 use super::{
-    LIVE_MS, Packed, SeriesKey, StatisticsAnswer, StatisticsQuery, Tier, WINDOW_OVERHEAD_BYTES,
-    counted_at, floor,
+    LIVE_WINDOW_MS, PackedWindow, SeriesKey, StatisticsQuery, StatisticsResult,
+    WINDOW_OVERHEAD_BYTES, WindowTier, align_down, effective_start_ms,
 };
-use crate::{ClusterState, FleetName, Millis, NodeId, Sample, SampleStream};
+use crate::{ClusterState, FleetName, Millis, NodeId, SampleStreamId, StatisticsSample};
 
 /// For how long they are kept: ten minutes, and what widening them to whole minutes adds.
-const KEEP_MS: u64 = 72 * LIVE_MS;
+const RETENTION_MS: u64 = 72 * LIVE_WINDOW_MS;
 
 /// A sample as it goes into the windows.
 #[derive(Clone, Debug)]
 pub struct LiveSample {
     seq: u64,
     pub(crate) start_ms: Millis,
-    pub(crate) packed: Packed,
+    pub(crate) packed: PackedWindow,
 }
 
 impl LiveSample {
-    pub fn of(sample: &Sample) -> Self {
+    pub fn from_sample(sample: &StatisticsSample) -> Self {
         Self {
             seq: sample.seq,
             start_ms: sample.start_ms,
-            packed: Packed::of_sample(sample),
+            packed: PackedWindow::from_sample(sample),
         }
     }
 }
@@ -44,20 +44,20 @@ pub struct LiveSeries {
     complete_from_ms: Millis,
     max_bytes: u64,
     bytes: u64,
-    steps: BTreeMap<(Millis, FleetName), Arc<Step>>,
+    steps: BTreeMap<(Millis, FleetName), Arc<LiveStep>>,
     /// The last sequence of each stream, and when it came.
-    heard: BTreeMap<(NodeId, SampleStream), (u64, Millis)>,
+    last_received: BTreeMap<(NodeId, SampleStreamId), (u64, Millis)>,
 }
 
 impl LiveSeries {
     /// Empty; above `max_bytes` the oldest steps go.
-    pub fn begun(now: Millis, max_bytes: u64) -> Self {
+    pub fn new(now: Millis, max_bytes: u64) -> Self {
         Self {
-            complete_from_ms: now.next_multiple_of(LIVE_MS),
+            complete_from_ms: now.next_multiple_of(LIVE_WINDOW_MS),
             max_bytes,
             bytes: 0,
             steps: BTreeMap::new(),
-            heard: BTreeMap::new(),
+            last_received: BTreeMap::new(),
         }
     }
 
@@ -66,36 +66,39 @@ impl LiveSeries {
         &mut self,
         now: Millis,
         fleet: &FleetName,
-        from: (NodeId, SampleStream),
+        stream: (NodeId, SampleStreamId),
         samples: &[LiveSample],
     ) {
-        let oldest = now.saturating_sub(KEEP_MS);
-        if !self.heard.contains_key(&from) {
-            self.heard.retain(|_, (_, at)| *at >= oldest);
+        let cutoff = now.saturating_sub(RETENTION_MS);
+        if !self.last_received.contains_key(&stream) {
+            self.last_received
+                .retain(|_, (_, time_ms)| *time_ms >= cutoff);
         }
-        let heard = self.heard.entry(from).or_default();
-        heard.1 = now;
-        for sample in samples.iter().filter(|it| it.seq > heard.0) {
-            let start = floor(counted_at(sample.start_ms, now), LIVE_MS);
-            if start >= self.complete_from_ms.max(oldest) {
+        let last_received = self.last_received.entry(stream).or_default();
+        last_received.1 = now;
+        for sample in samples.iter().filter(|it| it.seq > last_received.0) {
+            let start = align_down(effective_start_ms(sample.start_ms, now), LIVE_WINDOW_MS);
+            if start >= self.complete_from_ms.max(cutoff) {
                 let step = self.steps.entry((start, fleet.clone())).or_default();
                 let step = Arc::make_mut(step);
                 self.bytes -= step.bytes();
-                step.add(from.0, &sample.packed);
+                step.add(stream.0, &sample.packed);
                 self.bytes += step.bytes();
             }
         }
-        heard.0 = samples.iter().fold(heard.0, |last, it| last.max(it.seq));
-        self.forget(oldest);
+        last_received.0 = samples
+            .iter()
+            .fold(last_received.0, |last, it| last.max(it.seq));
+        self.evict(cutoff);
     }
 
-    fn forget(&mut self, oldest: Millis) {
+    fn evict(&mut self, cutoff: Millis) {
         while let Some(step) = self.steps.first_entry()
-            && (step.key().0 < oldest || self.bytes > self.max_bytes)
+            && (step.key().0 < cutoff || self.bytes > self.max_bytes)
         {
             let ((start, _), step) = step.remove_entry();
             self.bytes -= step.bytes();
-            self.complete_from_ms = self.complete_from_ms.max(start + LIVE_MS);
+            self.complete_from_ms = self.complete_from_ms.max(start + LIVE_WINDOW_MS);
         }
     }
 
@@ -106,10 +109,12 @@ impl LiveSeries {
 
     /// All steps of a fleet, shared with the windows that go on.
     pub fn steps_of(&self, fleet: &FleetName) -> LiveSteps {
-        let steps = self.steps.iter().filter(|((_, of), _)| of == fleet);
+        let steps = self.steps.iter().filter(|((_, name), _)| name == fleet);
         LiveSteps {
             complete_from_ms: self.complete_from_ms,
-            steps: steps.map(|((at, _), it)| (*at, it.clone())).collect(),
+            steps: steps
+                .map(|((time_ms, _), it)| (*time_ms, it.clone()))
+                .collect(),
         }
     }
 
@@ -120,25 +125,27 @@ impl LiveSeries {
         });
         LiveSteps {
             complete_from_ms: self.complete_from_ms,
-            steps: steps.map(|((at, _), it)| (*at, it.clone())).collect(),
+            steps: steps
+                .map(|((time_ms, _), it)| (*time_ms, it.clone()))
+                .collect(),
         }
     }
 }
 
 /// Ten seconds of one fleet.
 #[derive(Clone, Debug, Default)]
-struct Step {
-    fleet: Packed,
-    numbers: Numbers,
+struct LiveStep {
+    fleet: PackedWindow,
+    interner: NameInterner,
     /// Their series have numbers for names.
-    nodes: BTreeMap<NodeId, Packed>,
+    nodes: BTreeMap<NodeId, PackedWindow>,
     nodes_bytes: u64,
 }
 
-impl Step {
-    fn add(&mut self, node_id: NodeId, sample: &Packed) {
+impl LiveStep {
+    fn add(&mut self, node_id: NodeId, sample: &PackedWindow) {
         self.fleet = self.fleet.merge(sample);
-        let sample = self.numbers.shorten(sample);
+        let sample = self.interner.intern_names(sample);
         let node = self.nodes.entry(node_id).or_default();
         self.nodes_bytes -= node.len();
         *node = node.merge(&sample);
@@ -147,7 +154,7 @@ impl Step {
 
     fn bytes(&self) -> u64 {
         let nodes = self.nodes_bytes + self.nodes.len() as u64 * WINDOW_OVERHEAD_BYTES;
-        self.fleet.len() + self.numbers.bytes() + nodes
+        self.fleet.len() + self.interner.bytes() + nodes
     }
 }
 
@@ -155,16 +162,16 @@ impl Step {
 #[derive(Clone, Debug)]
 pub struct LiveSteps {
     complete_from_ms: Millis,
-    steps: Vec<(Millis, Arc<Step>)>,
+    steps: Vec<(Millis, Arc<LiveStep>)>,
 }
 
 impl LiveSteps {
     /// Answers; the query's range then begins where everything is there.
-    pub fn answer(&self, state: &ClusterState, query: &mut StatisticsQuery) -> StatisticsAnswer {
+    pub fn run_query(&self, state: &ClusterState, query: &mut StatisticsQuery) -> StatisticsResult {
         let from = self.complete_from_ms.next_multiple_of(query.step_ms);
         query.from_ms = query.from_ms.max(from).min(query.to_ms);
         let windows = self.windows(query);
-        answer(&Source::new(state, query, Some(&windows)))
+        execute_query(&WindowSource::new(state, query, Some(&windows)))
     }
 
     /// Earlier samples went to another leader, or are evicted.
@@ -173,18 +180,23 @@ impl LiveSteps {
     }
 
     /// The samples of one node, or of all, that lie wholly within the period.
-    pub(crate) fn within(&self, period: &Range<Millis>, node: Option<NodeId>) -> Packed {
-        let mut sum = Packed::default();
+    pub(crate) fn sum_in_period(
+        &self,
+        period: &Range<Millis>,
+        node: Option<NodeId>,
+    ) -> PackedWindow {
+        let mut sum = PackedWindow::default();
         for (start_ms, step) in self.steps.iter().filter(|it| period.contains(&it.0)) {
             // A sample may be longer than the step in which it began.
             let lengths = step.nodes.values().map(|it| it.header().covered_ms);
-            let length_ms = floor(lengths.max().unwrap_or(0), LIVE_MS).max(LIVE_MS);
+            let length_ms =
+                align_down(lengths.max().unwrap_or(0), LIVE_WINDOW_MS).max(LIVE_WINDOW_MS);
             if start_ms + length_ms > period.end {
                 continue;
             }
             match node.map(|id| step.nodes.get(&id)) {
                 None => sum = sum.merge(&step.fleet),
-                Some(Some(own)) => sum = sum.merge(&step.numbers.names().restore(own)),
+                Some(Some(own)) => sum = sum.merge(&step.interner.resolver().restore(own)),
                 Some(None) => {}
             }
         }
@@ -194,15 +206,16 @@ impl LiveSteps {
     fn windows(&self, query: &StatisticsQuery) -> LiveWindows {
         let nodes = self.steps.iter().flat_map(|(_, step)| step.nodes.keys());
         // As with minutes: the endpoints of each node are told of small fleets alone.
-        let told = query.node.is_some() || nodes.collect::<BTreeSet<_>>().len() <= SMALL_FLEET;
+        let with_details =
+            query.node.is_some() || nodes.collect::<BTreeSet<_>>().len() <= MAX_DETAILED_NODES;
         let mut out = LiveWindows::new();
         for (start, step) in &self.steps {
-            let key = |id| SeriesKey::of_node(Tier::FleetLive, *start, &query.fleet, id);
+            let key = |id| SeriesKey::for_node(WindowTier::FleetLive, *start, &query.fleet, id);
             out.insert(key(NodeId(Uuid::nil())), step.fleet.clone());
-            let names = step.numbers.names();
+            let names = step.interner.resolver();
             let nodes = step.nodes.iter();
             for (id, node) in nodes.filter(|(id, _)| query.node.is_none_or(|only| only == **id)) {
-                let packed = match told {
+                let packed = match with_details {
                     true => names.restore(node),
                     false => node.total_only(),
                 };

@@ -1,9 +1,9 @@
-use super::bins::{Bins, bins, key_above, value};
-use super::packed::{Body, Cells, read_body};
-use crate::{EndpointSample, Sketch};
+use super::bins::{SketchBins, bin_value_ms, extract_bins, key_above};
+use super::packed::{PackedSeries, SeriesBody, read_body};
+use crate::{EndpointSample, LatencySketch};
 
 /// Upper bounds of histograms in seconds, as text and in milliseconds; the usual ones of Prometheus' clients.
-const BOUNDS: [(&str, f64); 11] = [
+const HISTOGRAM_BOUNDS: [(&str, f64); 11] = [
     ("0.005", 5.0),
     ("0.01", 10.0),
     ("0.025", 25.0),
@@ -19,7 +19,7 @@ const BOUNDS: [(&str, f64); 11] = [
 
 /// Sums of one series over many windows, laid out for adding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Merged {
+pub struct MergedSeries {
     /// In order of the first: status codes and bytes, or what a backend's calls are counted by.
     pub counters: Vec<(u64, u64)>,
     /// Of all latencies, in microseconds.
@@ -31,28 +31,28 @@ pub struct Merged {
 }
 
 /// Room that is made beside a new bin.
-const SPARE: i64 = 32;
+const SPARE_BINS: i64 = 32;
 
-impl Merged {
+impl MergedSeries {
     /// Latencies alone.
-    pub fn of_latencies(latencies: &Sketch) -> Self {
+    pub fn from_latencies(latencies: &LatencySketch) -> Self {
         let mut out = Self::default();
-        out.add_bins(&bins(latencies));
+        out.add_bins(&extract_bins(latencies));
         out
     }
 
     /// Adds to a counter.
-    pub fn count(&mut self, id: u64, count: u64) {
+    pub fn increment(&mut self, id: u64, increment: u64) {
         match self.counters.binary_search_by_key(&id, |(id, _)| *id) {
-            Ok(at) => self.counters[at].1 += count,
-            Err(at) => self.counters.insert(at, (id, count)),
+            Ok(index) => self.counters[index].1 += increment,
+            Err(index) => self.counters.insert(index, (id, increment)),
         }
     }
 
     /// Value of a counter.
     pub fn counter(&self, id: u64) -> u64 {
         let found = self.counters.binary_search_by_key(&id, |(id, _)| *id);
-        found.map_or(0, |at| self.counters[at].1)
+        found.map_or(0, |index| self.counters[index].1)
     }
 
     /// Requests of all status codes.
@@ -74,7 +74,7 @@ impl Merged {
 
     /// Calls that ran out of time, where somebody `counted` them; where there are some, somebody did.
     pub fn timeouts(&self, counted: bool) -> Option<u64> {
-        let timeouts = self.counter(Cells::TIMEOUTS);
+        let timeouts = self.counter(PackedSeries::TIMEOUTS);
         (counted || timeouts > 0).then_some(timeouts)
     }
 
@@ -85,16 +85,19 @@ impl Merged {
     }
 
     /// Adds a window's series.
-    pub fn add(&mut self, cells: &Cells<'_>) {
-        self.add_body(read_body(cells.body));
+    pub fn add(&mut self, series: &PackedSeries<'_>) {
+        self.add_body(read_body(series.body));
     }
 
     pub(super) fn add_body(
         &mut self,
-        body: Body<impl IntoIterator<Item = (u64, u64)>, impl IntoIterator<Item = (i64, u64)>>,
+        body: SeriesBody<
+            impl IntoIterator<Item = (u64, u64)>,
+            impl IntoIterator<Item = (i64, u64)>,
+        >,
     ) {
         for (id, count) in body.counters {
-            self.count(id, count);
+            self.increment(id, count);
         }
         self.sum_us = self.sum_us.saturating_add(body.sum_us);
         self.zeros += body.zeros;
@@ -105,18 +108,18 @@ impl Merged {
 
     pub fn merge(&mut self, other: &Self) {
         for (id, count) in &other.counters {
-            self.count(*id, *count);
+            self.increment(*id, *count);
         }
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
         self.zeros += other.zeros;
-        for (at, count) in other.dense.iter().enumerate() {
+        for (index, count) in other.dense.iter().enumerate() {
             if *count > 0 {
-                self.bin(other.base + at as i64, *count);
+                self.bin(other.base + index as i64, *count);
             }
         }
     }
 
-    pub(super) fn add_bins(&mut self, bins: &Bins) {
+    pub(super) fn add_bins(&mut self, bins: &SketchBins) {
         self.sum_us = self.sum_us.saturating_add(bins.sum_us);
         self.zeros += bins.zeros;
         for (key, count) in &bins.bins {
@@ -129,51 +132,51 @@ impl Merged {
         // Below the base it is beyond any length.
         match self.dense.get_mut((key - self.base) as usize) {
             Some(bin) => *bin += count,
-            None => self.new_bin(key, count),
+            None => self.grow_and_add(key, count),
         }
     }
 
-    fn new_bin(&mut self, key: i64, count: u64) {
+    fn grow_and_add(&mut self, key: i64, count: u64) {
         if self.dense.is_empty() {
             self.base = key;
         }
         if key < self.base {
-            let more = (self.base - key + SPARE) as usize;
-            self.dense.splice(0..0, std::iter::repeat_n(0, more));
-            self.base -= more as i64;
+            let extra = (self.base - key + SPARE_BINS) as usize;
+            self.dense.splice(0..0, std::iter::repeat_n(0, extra));
+            self.base -= extra as i64;
         }
-        let at = (key - self.base) as usize;
-        if at >= self.dense.len() {
-            self.dense.resize(at + SPARE as usize, 0);
+        let index = (key - self.base) as usize;
+        if index >= self.dense.len() {
+            self.dense.resize(index + SPARE_BINS as usize, 0);
         }
-        self.dense[at] += count;
+        self.dense[index] += count;
     }
 
     /// Bins that are not empty, in order.
     pub(super) fn bins(&self) -> Vec<(i64, u64)> {
         let all = self.dense.iter().enumerate();
         all.filter(|(_, count)| **count > 0)
-            .map(|(at, count)| (self.base + at as i64, *count))
+            .map(|(index, count)| (self.base + index as i64, *count))
             .collect()
     }
 
     /// Latencies that were measured.
-    pub fn measured(&self) -> u64 {
+    pub fn latency_count(&self) -> u64 {
         self.zeros + self.dense.iter().sum::<u64>()
     }
 
     /// The `q`-quantile (0 to 1) in milliseconds, within 1 %; `None` when nothing was measured.
     pub fn quantile(&self, q: f64) -> Option<f64> {
-        let measured = self.measured();
-        let rank = (q * (measured.checked_sub(1)? as f64)) as u64;
+        let latency_count = self.latency_count();
+        let rank = (q * (latency_count.checked_sub(1)? as f64)) as u64;
         let mut below = self.zeros;
         if rank < below {
             return Some(0.0);
         }
-        for (at, count) in self.dense.iter().enumerate() {
+        for (index, count) in self.dense.iter().enumerate() {
             below += count;
             if rank < below {
-                return Some(value((self.base + at as i64) as i32));
+                return Some(bin_value_ms((self.base + index as i64) as i32));
             }
         }
         None
@@ -181,19 +184,24 @@ impl Merged {
 
     /// The buckets of a Prometheus histogram: `le` in seconds, and how many latencies are at most that.
     pub fn histogram(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counts = self.cumulative(&BOUNDS.map(|(_, ms)| ms));
-        let finite = BOUNDS.into_iter().map(|(text, _)| text).zip(counts);
-        finite.chain([("+Inf", self.measured())])
+        let counts = self.cumulative(&HISTOGRAM_BOUNDS.map(|(_, ms)| ms));
+        let finite = HISTOGRAM_BOUNDS
+            .into_iter()
+            .map(|(text, _)| text)
+            .zip(counts);
+        finite.chain([("+Inf", self.latency_count())])
     }
 
     /// How many latencies are at most each of these bounds in milliseconds (ascending), as exact as a bin is wide.
     pub fn cumulative(&self, bounds_ms: &[f64]) -> Vec<u64> {
         let mut out = Vec::with_capacity(bounds_ms.len());
-        let (mut at, mut sum) = (0, self.zeros);
+        let (mut index, mut sum) = (0, self.zeros);
         for bound in bounds_ms {
             let end = (i64::from(key_above(*bound)) - self.base).clamp(0, self.dense.len() as i64);
-            sum += self.dense[at..(end as usize).max(at)].iter().sum::<u64>();
-            at = at.max(end as usize);
+            sum += self.dense[index..(end as usize).max(index)]
+                .iter()
+                .sum::<u64>();
+            index = index.max(end as usize);
             out.push(sum);
         }
         out

@@ -18,38 +18,39 @@
 
 mod bins;
 mod bits;
+mod block;
 mod compact;
 mod live;
 mod merged;
-mod numbers;
+mod name_interner;
 mod pack;
 mod packed;
 mod query;
 mod query_rows;
-mod row;
 mod source;
 #[cfg(test)]
 pub(crate) mod tests;
-mod windows;
+mod window_store;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{FleetName, Millis, NodeId};
 
+pub(crate) use block::WindowRef;
 pub use live::{LiveSample, LiveSeries, LiveSteps};
-pub use merged::Merged;
-pub(crate) use packed::Name;
-pub use packed::{Cells, Header, Kind, Packed};
+pub use merged::MergedSeries;
+pub(crate) use packed::SeriesName;
+pub use packed::{PackedSeries, PackedWindow, SeriesKind, WindowHeader};
 pub use query::{
-    Order, QueryError, StatisticsAnswer, StatisticsQuery, StepFigures, plan_step, query_statistics,
+    QueryError, RowSortOrder, StatisticsQuery, StatisticsResult, StepTotals, plan_step,
+    query_statistics,
 };
-pub use query_rows::{ErrorRow, NodeRow, ProcessStep, Row, SeriesRow};
-pub(crate) use row::Held;
-pub(crate) use windows::Windows;
+pub use query_rows::{ErrorRow, NodeRow, ProcessUsage, TimeSeriesRow, TotalsRow};
+pub(crate) use window_store::WindowStore;
 
 /// Length of the windows of the last minutes.
-pub(crate) const LIVE_MS: u64 = 10_000;
+pub(crate) const LIVE_WINDOW_MS: u64 = 10_000;
 /// Length of a minute's window.
 pub const MINUTE_MS: u64 = 60_000;
 /// Length of an hour's window.
@@ -59,7 +60,7 @@ pub const OTHER_SERIES: &str = "(other)";
 /// The name under which gateways count the requests that match no endpoint.
 pub(crate) const NO_ROUTE: &str = "(no route)";
 /// Of a state that was told nothing. Never changed: versions that read the same log must agree.
-pub const FIRST_STATISTICS_BYTES: u64 = 512 << 20;
+pub const INITIAL_STATISTICS_BYTES: u64 = 512 << 20;
 /// What a manager gives unless its settings say otherwise: minutes of a day and hours of a month for 100 nodes with 200 endpoints and
 /// as many backends each.
 pub const DEFAULT_STATISTICS_BYTES: u64 = 768 << 20;
@@ -70,15 +71,15 @@ pub(crate) const WINDOW_OVERHEAD_BYTES: u64 = 160;
 /// A minute is folded into its hour when it is so old; what comes later is added to both.
 pub(crate) const FOLD_AFTER_MS: u64 = 2 * MINUTE_MS;
 /// A node's clock may be ahead by so much; later samples count as of now, or they would never run out.
-pub(crate) const AHEAD_MS: u64 = 10 * MINUTE_MS;
+pub(crate) const MAX_CLOCK_AHEAD_MS: u64 = 10 * MINUTE_MS;
 /// Minutes that stay before hours go: alarms, whoever passes windows on, and a first look at the dashboard read them.
-pub(crate) const NEWEST_MS: u64 = 15 * MINUTE_MS;
+pub(crate) const PROTECTED_RECENT_MS: u64 = 15 * MINUTE_MS;
 /// Late minutes that are remembered for whoever passes windows on.
-pub(crate) const MAX_LATE: usize = 1_440;
+pub(crate) const MAX_LATE_MINUTES: usize = 1_440;
 
 /// What a window is of. Append at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Tier {
+pub enum WindowTier {
     /// Endpoints and backends of one node in a minute.
     NodeDetail,
     /// Totals of one node in a minute.
@@ -98,7 +99,7 @@ pub enum Tier {
 /// Key of a window: by time before fleet, so that the oldest come first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SeriesKey {
-    pub tier: Tier,
+    pub tier: WindowTier,
     pub start_ms: Millis,
     pub fleet: FleetName,
     /// Nil for a fleet's.
@@ -125,7 +126,7 @@ impl Default for SeriesMeta {
     fn default() -> Self {
         Self {
             folded_until_ms: 0,
-            max_bytes: FIRST_STATISTICS_BYTES,
+            max_bytes: INITIAL_STATISTICS_BYTES,
             exported_until_ms: 0,
             late: Vec::new(),
             evicted: 0,
@@ -133,7 +134,7 @@ impl Default for SeriesMeta {
     }
 }
 
-impl Tier {
+impl WindowTier {
     pub(crate) const ALL: [Self; 7] = [
         Self::NodeDetail,
         Self::NodeMinute,
@@ -145,7 +146,7 @@ impl Tier {
     ];
 
     /// For how long windows are kept; `None`: for good.
-    pub fn keep_ms(self) -> Option<u64> {
+    pub fn retention_ms(self) -> Option<u64> {
         match self {
             Self::NodeDetail => Some(HOUR_MS),
             Self::NodeMinute | Self::FleetMinute => Some(24 * HOUR_MS),
@@ -158,11 +159,16 @@ impl Tier {
 }
 
 impl SeriesKey {
-    pub fn of_fleet(tier: Tier, start_ms: Millis, fleet: &FleetName) -> Self {
-        Self::of_node(tier, start_ms, fleet, NodeId(Uuid::nil()))
+    pub fn for_fleet(tier: WindowTier, start_ms: Millis, fleet: &FleetName) -> Self {
+        Self::for_node(tier, start_ms, fleet, NodeId(Uuid::nil()))
     }
 
-    pub fn of_node(tier: Tier, start_ms: Millis, fleet: &FleetName, node_id: NodeId) -> Self {
+    pub fn for_node(
+        tier: WindowTier,
+        start_ms: Millis,
+        fleet: &FleetName,
+        node_id: NodeId,
+    ) -> Self {
         Self {
             tier,
             start_ms,
@@ -173,13 +179,13 @@ impl SeriesKey {
 }
 
 /// The window's start.
-pub(crate) fn floor(at_ms: Millis, length_ms: u64) -> Millis {
+pub(crate) fn align_down(at_ms: Millis, length_ms: u64) -> Millis {
     at_ms - at_ms % length_ms
 }
 
 /// When a sample counts: as of now, if it is from too far ahead.
-pub(crate) fn counted_at(start_ms: Millis, now: Millis) -> Millis {
-    match start_ms > now + AHEAD_MS {
+pub(crate) fn effective_start_ms(start_ms: Millis, now: Millis) -> Millis {
+    match start_ms > now + MAX_CLOCK_AHEAD_MS {
         true => now,
         false => start_ms,
     }

@@ -2,28 +2,38 @@
 
 use std::collections::BTreeMap;
 
-use super::bins::bins;
-use super::merged::Merged;
-use super::packed::{Cells, Header, Kind, Packed, Writer, write_body};
-use crate::{Sample, Sketch, statistics::NodeWindow};
+use super::bins::extract_bins;
+use super::merged::MergedSeries;
+use super::packed::{
+    PackedSeries, PackedWindow, SeriesKind, WindowHeader, WindowWriter, write_body,
+};
+use crate::{LatencySketch, StatisticsSample, statistics::LegacyNodeWindow};
 
-type Series<'a> = BTreeMap<(Kind, &'a str, &'a str), Merged>;
+type SeriesByName<'a> = BTreeMap<(SeriesKind, &'a str, &'a str), MergedSeries>;
 
-impl Packed {
+impl PackedWindow {
     /// What one sample adds to its windows.
-    pub fn of_sample(sample: &Sample) -> Self {
-        let mut series = Series::new();
+    pub fn from_sample(sample: &StatisticsSample) -> Self {
+        let mut series = SeriesByName::new();
         for it in &sample.endpoints {
-            let key = (Kind::Endpoint, it.endpoint.as_str(), it.method.as_str());
+            let key = (
+                SeriesKind::Endpoint,
+                it.endpoint.as_str(),
+                it.method.as_str(),
+            );
             let counters = it.status.iter().map(|(code, n)| (u64::from(*code), *n));
             add(&mut series, key, counters, &it.latency);
         }
         for it in &sample.backends {
-            let key = (Kind::Backend, it.host.as_str(), it.url_pattern.as_str());
+            let key = (
+                SeriesKind::Backend,
+                it.host.as_str(),
+                it.url_pattern.as_str(),
+            );
             let counters = calls(it.calls, it.errors, it.timeouts);
             add(&mut series, key, counters, &it.latency);
         }
-        let header = Header {
+        let header = WindowHeader {
             covered_ms: sample.end_ms.saturating_sub(sample.start_ms),
             cpu_ms: sample.cpu_ms,
             memory_bytes: sample.memory_bytes,
@@ -34,22 +44,22 @@ impl Packed {
     }
 
     /// A node's minute as a group that forms stores it.
-    pub(crate) fn of_window(window: &NodeWindow) -> Self {
-        let mut series = Series::new();
-        for ((endpoint, method), cell) in &window.endpoints {
-            let key = (Kind::Endpoint, endpoint.as_str(), method.as_str());
-            let counters = cell.status.iter().map(|(code, n)| (u64::from(*code), *n));
-            add(&mut series, key, counters, &cell.latency);
+    pub(crate) fn from_legacy_window(window: &LegacyNodeWindow) -> Self {
+        let mut series = SeriesByName::new();
+        for ((endpoint, method), totals) in &window.endpoints {
+            let key = (SeriesKind::Endpoint, endpoint.as_str(), method.as_str());
+            let counters = totals.status.iter().map(|(code, n)| (u64::from(*code), *n));
+            add(&mut series, key, counters, &totals.latency);
         }
-        for ((host, pattern), cell) in &window.backends {
-            let key = (Kind::Backend, host.as_str(), pattern.as_str());
-            let counters = calls(cell.calls, cell.errors, cell.timeouts);
-            add(&mut series, key, counters, &cell.latency);
+        for ((host, pattern), totals) in &window.backends {
+            let key = (SeriesKind::Backend, host.as_str(), pattern.as_str());
+            let counters = calls(totals.calls, totals.errors, totals.timeouts);
+            add(&mut series, key, counters, &totals.latency);
         }
-        let header = Header {
+        let header = WindowHeader {
             covered_ms: window.covered_ms,
             restarts: u64::from(window.restarts),
-            ..Header::default()
+            ..WindowHeader::default()
         };
         finish(header, series)
     }
@@ -57,42 +67,42 @@ impl Packed {
 
 fn calls(calls: u64, errors: u64, timeouts: u64) -> impl Iterator<Item = (u64, u64)> {
     let all = [
-        (Cells::CALLS, calls),
-        (Cells::ERRORS, errors),
-        (Cells::TIMEOUTS, timeouts),
+        (PackedSeries::CALLS, calls),
+        (PackedSeries::ERRORS, errors),
+        (PackedSeries::TIMEOUTS, timeouts),
     ];
     all.into_iter().filter(|(_, count)| *count > 0)
 }
 
 fn add<'a>(
-    series: &mut Series<'a>,
-    key: (Kind, &'a str, &'a str),
+    series: &mut SeriesByName<'a>,
+    key: (SeriesKind, &'a str, &'a str),
     counters: impl Iterator<Item = (u64, u64)>,
-    latency: &Sketch,
+    latency: &LatencySketch,
 ) {
     let merged = series.entry(key).or_default();
     for (id, count) in counters {
-        merged.count(id, count);
+        merged.increment(id, count);
     }
-    merged.add_bins(&bins(latency));
+    merged.add_bins(&extract_bins(latency));
 }
 
-fn finish(header: Header, series: Series<'_>) -> Packed {
-    let mut total = Merged::default();
+fn finish(header: WindowHeader, series: SeriesByName<'_>) -> PackedWindow {
+    let mut total = MergedSeries::default();
     for ((kind, ..), merged) in &series {
-        if *kind == Kind::Endpoint {
+        if *kind == SeriesKind::Endpoint {
             total.merge(merged);
         }
     }
-    let mut writer = Writer::new(header);
+    let mut writer = WindowWriter::new(header);
     let mut body = Vec::new();
-    let all =
-        std::iter::once(((Kind::Total, "", ""), &total)).chain(series.iter().map(|(k, v)| (*k, v)));
+    let all = std::iter::once(((SeriesKind::Total, "", ""), &total))
+        .chain(series.iter().map(|(k, v)| (*k, v)));
     for (key, merged) in all {
         body.clear();
         let sums = (merged.sum_us, merged.zeros);
         write_body(&merged.counters, sums, &merged.bins(), &mut body);
-        writer.series(key, &body);
+        writer.push_series(key, &body);
     }
     writer.finish()
 }

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Merged, OTHER_SERIES};
+use super::{MergedSeries, OTHER_SERIES};
 
 /// First byte.
-const FORMAT: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// Series of each kind in a window.
 const MAX_SERIES: usize = 2_000;
 
 /// What a series is of; the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum SeriesKind {
     /// All endpoints together; its names are empty.
     Total,
     /// Endpoint and method; counters are requests by status code, and bytes.
@@ -25,7 +25,7 @@ pub enum Kind {
 
 /// A window's own figures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Header {
+pub struct WindowHeader {
     /// Time that samples cover, summed over nodes.
     pub covered_ms: u64,
     pub cpu_ms: u64,
@@ -38,15 +38,15 @@ pub struct Header {
 
 /// One window.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Packed(pub(crate) Bytes);
+pub struct PackedWindow(pub(crate) Bytes);
 
 /// What a series is called.
-pub(crate) type Name<'a> = (Kind, &'a str, &'a str);
+pub(crate) type SeriesName<'a> = (SeriesKind, &'a str, &'a str);
 
 /// One series of a window.
 #[derive(Clone, Copy, Debug)]
-pub struct Cells<'a> {
-    pub kind: Kind,
+pub struct PackedSeries<'a> {
+    pub kind: SeriesKind,
     /// Endpoint, or host.
     pub first: &'a str,
     /// Method, or URL pattern.
@@ -54,26 +54,26 @@ pub struct Cells<'a> {
     pub(super) body: &'a [u8],
 }
 
-impl<'a> Cells<'a> {
+impl<'a> PackedSeries<'a> {
     pub const CALLS: u64 = 1;
     pub const ERRORS: u64 = 2;
     pub const TIMEOUTS: u64 = 3;
 
     /// Counters by their ids, without taking the latencies apart.
     pub fn counters(&self) -> impl Iterator<Item = (u64, u64)> + use<'a> {
-        pairs(&mut Reader(self.body))
+        read_pairs(&mut WindowReader(self.body))
     }
 
-    pub(crate) fn key(&self) -> Name<'a> {
+    pub(crate) fn key(&self) -> SeriesName<'a> {
         (self.kind, self.first, self.second)
     }
 }
 
 /// Reads; what does not parse ends it, because a record's checksum has been verified before.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a>(pub &'a [u8]);
+pub(super) struct WindowReader<'a>(pub &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> WindowReader<'a> {
     pub fn byte(&mut self) -> Option<u8> {
         let (first, rest) = self.0.split_first()?;
         self.0 = rest;
@@ -81,7 +81,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    pub fn number(&mut self) -> Option<u64> {
+    pub fn varint(&mut self) -> Option<u64> {
         // Most are small: distances of bins, and counts.
         if let Some((first, rest)) = self.0.split_first()
             && *first < 0x80
@@ -89,10 +89,10 @@ impl<'a> Reader<'a> {
             self.0 = rest;
             return Some(u64::from(*first));
         }
-        self.long_number()
+        self.long_varint()
     }
 
-    fn long_number(&mut self) -> Option<u64> {
+    fn long_varint(&mut self) -> Option<u64> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -111,33 +111,33 @@ impl<'a> Reader<'a> {
     }
 
     fn text(&mut self) -> Option<&'a str> {
-        let length = self.number()?;
+        let length = self.varint()?;
         std::str::from_utf8(self.take(length)?).ok()
     }
 
-    fn header(&mut self) -> Option<(Header, u64)> {
-        if self.byte()? != FORMAT {
+    fn header(&mut self) -> Option<(WindowHeader, u64)> {
+        if self.byte()? != FORMAT_VERSION {
             return None;
         }
-        let header = Header {
-            covered_ms: self.number()?,
-            cpu_ms: self.number()?,
-            memory_bytes: self.number()?,
-            connections: self.number()?,
-            restarts: self.number()?,
+        let header = WindowHeader {
+            covered_ms: self.varint()?,
+            cpu_ms: self.varint()?,
+            memory_bytes: self.varint()?,
+            connections: self.varint()?,
+            restarts: self.varint()?,
         };
-        Some((header, self.number()?))
+        Some((header, self.varint()?))
     }
 
-    fn cells(&mut self) -> Option<Cells<'a>> {
+    fn next_series(&mut self) -> Option<PackedSeries<'a>> {
         let kind = match self.byte()? {
-            0 => Kind::Total,
-            1 => Kind::Endpoint,
-            _ => Kind::Backend,
+            0 => SeriesKind::Total,
+            1 => SeriesKind::Endpoint,
+            _ => SeriesKind::Backend,
         };
         let (first, second) = (self.text()?, self.text()?);
-        let length = self.number()?;
-        Some(Cells {
+        let length = self.varint()?;
+        Some(PackedSeries {
             kind,
             first,
             second,
@@ -146,7 +146,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(super) fn put(out: &mut Vec<u8>, mut value: u64) {
+pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -163,14 +163,14 @@ pub(super) fn unzigzag(value: u64) -> i64 {
 }
 
 /// Writes a window series by series, in order.
-pub(super) struct Writer {
-    header: Header,
+pub(super) struct WindowWriter {
+    header: WindowHeader,
     count: u64,
     series: Vec<u8>,
 }
 
-impl Writer {
-    pub fn new(header: Header) -> Self {
+impl WindowWriter {
+    pub fn new(header: WindowHeader) -> Self {
         Self {
             header,
             count: 0,
@@ -178,52 +178,57 @@ impl Writer {
         }
     }
 
-    pub fn series(&mut self, key: Name<'_>, body: &[u8]) {
+    pub fn push_series(&mut self, key: SeriesName<'_>, body: &[u8]) {
         self.count += 1;
         self.series.push(key.0 as u8);
         for text in [key.1, key.2] {
-            put(&mut self.series, text.len() as u64);
+            put_varint(&mut self.series, text.len() as u64);
             self.series.extend(text.as_bytes());
         }
-        put(&mut self.series, body.len() as u64);
+        put_varint(&mut self.series, body.len() as u64);
         self.series.extend(body);
     }
 
-    pub fn finish(self) -> Packed {
+    pub fn finish(self) -> PackedWindow {
         let mut out = Vec::with_capacity(self.series.len() + 32);
-        out.push(FORMAT);
-        let it = self.header;
-        for value in [it.covered_ms, it.cpu_ms, it.memory_bytes, it.connections] {
-            put(&mut out, value);
+        out.push(FORMAT_VERSION);
+        let header = self.header;
+        for value in [
+            header.covered_ms,
+            header.cpu_ms,
+            header.memory_bytes,
+            header.connections,
+        ] {
+            put_varint(&mut out, value);
         }
-        put(&mut out, it.restarts);
-        put(&mut out, self.count);
+        put_varint(&mut out, header.restarts);
+        put_varint(&mut out, self.count);
         out.extend(self.series);
-        Packed(out.into())
+        PackedWindow(out.into())
     }
 }
 
-impl Packed {
-    pub fn header(&self) -> Header {
-        Reader(&self.0).header().unwrap_or_default().0
+impl PackedWindow {
+    pub fn header(&self) -> WindowHeader {
+        WindowReader(&self.0).header().unwrap_or_default().0
     }
 
     /// All series, the total first.
-    pub fn series(&self) -> impl Iterator<Item = Cells<'_>> {
-        let mut reader = Reader(&self.0);
+    pub fn series(&self) -> impl Iterator<Item = PackedSeries<'_>> {
+        let mut reader = WindowReader(&self.0);
         let count = reader.header().map_or(0, |(_, count)| count);
-        (0..count).map_while(move |_| reader.cells())
+        (0..count).map_while(move |_| reader.next_series())
     }
 
     /// The one with these names.
-    pub fn find(&self, kind: Kind, first: &str, second: &str) -> Option<Cells<'_>> {
+    pub fn find(&self, kind: SeriesKind, first: &str, second: &str) -> Option<PackedSeries<'_>> {
         self.series()
-            .find(|cells| cells.key() == (kind, first, second))
+            .find(|series| series.key() == (kind, first, second))
     }
 
     /// Adds the total, which stands first. The window's header.
-    pub(super) fn add_total(&self, merged: &mut Merged) -> Header {
-        if let Some(total) = self.find(Kind::Total, "", "") {
+    pub(super) fn add_total(&self, merged: &mut MergedSeries) -> WindowHeader {
+        if let Some(total) = self.find(SeriesKind::Total, "", "") {
             merged.add(&total);
         }
         self.header()
@@ -231,21 +236,21 @@ impl Packed {
 
     /// Those of these series that are here; `wanted` are kind, names and what to call it, in order. A window is in that order too,
     /// so one pass over both finds them, and what stands behind the last of them is not looked at.
-    pub(crate) fn chosen<'a, T: Copy>(
+    pub(crate) fn select<'a, T: Copy>(
         &'a self,
-        mut wanted: &'a [(Name<'a>, T)],
-    ) -> impl Iterator<Item = (T, Cells<'a>)> {
+        mut wanted: &'a [(SeriesName<'a>, T)],
+    ) -> impl Iterator<Item = (T, PackedSeries<'a>)> {
         let mut series = self.series();
         std::iter::from_fn(move || {
             let (mut next, mut rest) = wanted.split_first()?;
             loop {
-                let cells = series.next()?;
-                while next.0 < cells.key() {
+                let candidate = series.next()?;
+                while next.0 < candidate.key() {
                     (next, rest) = rest.split_first()?;
                 }
-                if next.0 == cells.key() {
+                if next.0 == candidate.key() {
                     wanted = rest;
-                    return Some((next.1, cells));
+                    return Some((next.1, candidate));
                 }
             }
         })
@@ -261,9 +266,9 @@ impl Packed {
 
     /// Without endpoints and backends.
     pub fn total_only(&self) -> Self {
-        let mut writer = Writer::new(self.header());
-        for cells in self.series().take_while(|it| it.kind == Kind::Total) {
-            writer.series(cells.key(), cells.body);
+        let mut writer = WindowWriter::new(self.header());
+        for series in self.series().take_while(|it| it.kind == SeriesKind::Total) {
+            writer.push_series(series.key(), series.body);
         }
         writer.finish()
     }
@@ -271,14 +276,14 @@ impl Packed {
     /// Both together. New series beyond the bound are summed as `(other)`, so that the totals stay true.
     pub fn merge(&self, other: &Self) -> Self {
         let (a, b) = (self.header(), other.header());
-        let mut writer = Writer::new(Header {
+        let mut writer = WindowWriter::new(WindowHeader {
             covered_ms: a.covered_ms + b.covered_ms,
             cpu_ms: a.cpu_ms + b.cpu_ms,
             memory_bytes: a.memory_bytes.max(b.memory_bytes),
             connections: a.connections.max(b.connections),
             restarts: a.restarts + b.restarts,
         });
-        if self.is_over(other) {
+        if self.exceeds_limit_with(other) {
             self.merge_bounded(other, &mut writer);
             return writer.finish();
         }
@@ -297,90 +302,95 @@ impl Packed {
                 (Some(a), Some(b)) => {
                     body.clear();
                     merge_bodies(a.body, b.body, &mut body);
-                    writer.series(a.key(), &body);
+                    writer.push_series(a.key(), &body);
                 }
-                (Some(one), None) | (None, Some(one)) => writer.series(one.key(), one.body),
+                (Some(one), None) | (None, Some(one)) => writer.push_series(one.key(), one.body),
                 (None, None) => return writer.finish(),
             }
         }
     }
 
     /// Whether both together have more series than a window may.
-    pub(crate) fn is_over(&self, other: &Self) -> bool {
-        let counts = |it: &Self| Reader(&it.0).header().map_or(0, |(_, count)| count) as usize;
+    pub(crate) fn exceeds_limit_with(&self, other: &Self) -> bool {
+        let counts =
+            |it: &Self| WindowReader(&it.0).header().map_or(0, |(_, count)| count) as usize;
         // The usual case is told by two numbers.
         if counts(self) + counts(other) <= MAX_SERIES {
             return false;
         }
-        let mut names: BTreeMap<Kind, std::collections::BTreeSet<_>> = BTreeMap::new();
-        for cells in self.series().chain(other.series()) {
-            let of_kind = names.entry(cells.kind).or_default();
-            of_kind.insert((cells.first, cells.second));
+        let mut names: BTreeMap<SeriesKind, std::collections::BTreeSet<_>> = BTreeMap::new();
+        for series in self.series().chain(other.series()) {
+            let of_kind = names.entry(series.kind).or_default();
+            of_kind.insert((series.first, series.second));
         }
         names.values().any(|names| names.len() > MAX_SERIES)
     }
 
-    fn merge_bounded(&self, other: &Self, writer: &mut Writer) {
+    fn merge_bounded(&self, other: &Self, writer: &mut WindowWriter) {
         let mut all = BTreeMap::new();
-        let mut counts: BTreeMap<Kind, usize> = BTreeMap::new();
-        for cells in self.series().chain(other.series()) {
-            let mut key = cells.key();
-            let count = counts.entry(cells.kind).or_default();
+        let mut counts: BTreeMap<SeriesKind, usize> = BTreeMap::new();
+        for series in self.series().chain(other.series()) {
+            let mut key = series.key();
+            let count = counts.entry(series.kind).or_default();
             // The last place is kept for the rest.
             if !all.contains_key(&key) && *count + 1 >= MAX_SERIES {
-                key = (cells.kind, OTHER_SERIES, OTHER_SERIES);
+                key = (series.kind, OTHER_SERIES, OTHER_SERIES);
             }
-            let is_new = add_body(&mut all, key, cells.body);
+            let is_new = add_body(&mut all, key, series.body);
             *count += usize::from(is_new && key.1 != OTHER_SERIES);
         }
         for (key, body) in all {
-            writer.series(key, &body);
+            writer.push_series(key, &body);
         }
     }
 
     /// Sums the endpoints and backends that are not kept as `(other)`.
-    pub(crate) fn keep(&self, is_kept: impl Fn(Name<'_>) -> bool) -> Self {
+    pub(crate) fn retain_series(&self, should_retain: impl Fn(SeriesName<'_>) -> bool) -> Self {
         let mut all = BTreeMap::new();
-        for cells in self.series() {
-            let key = match cells.kind == Kind::Total || is_kept(cells.key()) {
-                true => cells.key(),
-                false => (cells.kind, OTHER_SERIES, OTHER_SERIES),
+        for series in self.series() {
+            let key = match series.kind == SeriesKind::Total || should_retain(series.key()) {
+                true => series.key(),
+                false => (series.kind, OTHER_SERIES, OTHER_SERIES),
             };
-            add_body(&mut all, key, cells.body);
+            add_body(&mut all, key, series.body);
         }
-        let mut writer = Writer::new(self.header());
+        let mut writer = WindowWriter::new(self.header());
         for (key, body) in all {
-            writer.series(key, &body);
+            writer.push_series(key, &body);
         }
         writer.finish()
     }
 }
 
 /// Whether there was none of this name.
-fn add_body<'a>(all: &mut BTreeMap<Name<'a>, Vec<u8>>, key: Name<'a>, body: &[u8]) -> bool {
-    let Some(before) = all.get_mut(&key) else {
+fn add_body<'a>(
+    all: &mut BTreeMap<SeriesName<'a>, Vec<u8>>,
+    key: SeriesName<'a>,
+    body: &[u8],
+) -> bool {
+    let Some(existing) = all.get_mut(&key) else {
         all.insert(key, body.to_vec());
         return true;
     };
-    let mut both = Vec::new();
-    merge_bodies(before, body, &mut both);
-    *before = both;
+    let mut merged = Vec::new();
+    merge_bodies(existing, body, &mut merged);
+    *existing = merged;
     false
 }
 
-fn pairs<'a>(reader: &mut Reader<'a>) -> impl Iterator<Item = (u64, u64)> + use<'a> {
-    let count = reader.number().unwrap_or(0);
-    let mut at = *reader;
+fn read_pairs<'a>(reader: &mut WindowReader<'a>) -> impl Iterator<Item = (u64, u64)> + use<'a> {
+    let count = reader.varint().unwrap_or(0);
+    let mut cursor = *reader;
     // The reader goes on behind the pairs.
     for _ in 0..count * 2 {
-        reader.number();
+        reader.varint();
     }
-    (0..count).map_while(move |_| Some((at.number()?, at.number()?)))
+    (0..count).map_while(move |_| Some((cursor.varint()?, cursor.varint()?)))
 }
 
 /// Counters; sum of latencies in µs; zeros; bins.
 #[derive(Default)]
-pub(super) struct Body<C, B> {
+pub(super) struct SeriesBody<C, B> {
     pub counters: C,
     pub sum_us: u64,
     pub zeros: u64,
@@ -390,20 +400,20 @@ pub(super) struct Body<C, B> {
 /// Takes a body apart; keys of bins are absolute.
 pub(super) fn read_body(
     body: &[u8],
-) -> Body<impl Iterator<Item = (u64, u64)>, impl Iterator<Item = (i64, u64)>> {
-    let mut reader = Reader(body);
-    let counters = pairs(&mut reader);
-    let sum_us = reader.number().unwrap_or(0);
-    let zeros = reader.number().unwrap_or(0);
-    let count = reader.number().unwrap_or(0);
-    let mut key = reader.number().map_or(0, unzigzag);
-    let bins = (0..count).map_while(move |at| {
-        if at > 0 {
-            key += reader.number()? as i64;
+) -> SeriesBody<impl Iterator<Item = (u64, u64)>, impl Iterator<Item = (i64, u64)>> {
+    let mut reader = WindowReader(body);
+    let counters = read_pairs(&mut reader);
+    let sum_us = reader.varint().unwrap_or(0);
+    let zeros = reader.varint().unwrap_or(0);
+    let count = reader.varint().unwrap_or(0);
+    let mut key = reader.varint().map_or(0, unzigzag);
+    let bins = (0..count).map_while(move |index| {
+        if index > 0 {
+            key += reader.varint()? as i64;
         }
-        Some((key, reader.number()?))
+        Some((key, reader.varint()?))
     });
-    Body {
+    SeriesBody {
         counters,
         sum_us,
         zeros,
@@ -418,21 +428,21 @@ pub(super) fn write_body(
     bins: &[(i64, u64)],
     out: &mut Vec<u8>,
 ) {
-    put(out, counters.len() as u64);
+    put_varint(out, counters.len() as u64);
     for (id, count) in counters {
-        put(out, *id);
-        put(out, *count);
+        put_varint(out, *id);
+        put_varint(out, *count);
     }
     for value in [sum_us, zeros, bins.len() as u64] {
-        put(out, value);
+        put_varint(out, value);
     }
     let mut last = bins.first().map_or(0, |(key, _)| *key);
-    put(out, zigzag(last));
-    for (at, (key, count)) in bins.iter().enumerate() {
-        if at > 0 {
-            put(out, (key - last) as u64);
+    put_varint(out, zigzag(last));
+    for (index, (key, count)) in bins.iter().enumerate() {
+        if index > 0 {
+            put_varint(out, (key - last) as u64);
         }
-        put(out, *count);
+        put_varint(out, *count);
         last = *key;
     }
 }

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::query_rows::{
-    ErrorRow, NodeRow, ProcessStep, Row, Rows, SeriesRow, count, errors, nodes, process, series,
-    sum, takes_backend,
+    ErrorRow, NodeRow, ProcessUsage, RowAccumulator, TimeSeriesRow, TotalsRow, matches_backend,
+    node_rows, process_usage, request_count, sum_headers, time_series, top_errors,
 };
-use super::source::Source;
-use super::{HOUR_MS, Header, Held, Kind, LIVE_MS, MINUTE_MS, Merged, floor};
+use super::source::WindowSource;
+use super::{
+    HOUR_MS, LIVE_WINDOW_MS, MINUTE_MS, MergedSeries, SeriesKind, WindowHeader, WindowRef,
+    align_down,
+};
 use crate::{ClusterState, FleetName, Millis, NodeId};
 
 /// The longest range.
@@ -19,11 +22,11 @@ const MAX_SERIES: usize = 20;
 const MAX_BACKEND_SERIES: usize = 6;
 pub(super) const MAX_SERIES_STEPS: u64 = 120;
 /// A fleet of so many nodes has each node's endpoints told without asking for the node.
-pub(super) const SMALL_FLEET: usize = 10;
+pub(super) const MAX_DETAILED_NODES: usize = 10;
 
 /// What rows are ordered by, the highest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Order {
+pub enum RowSortOrder {
     #[default]
     Requests,
     Errors,
@@ -47,7 +50,7 @@ pub struct StatisticsQuery {
     pub step_ms: u64,
     /// Rows of endpoints and of backends; the rest is summed.
     pub top: Option<usize>,
-    pub order: Order,
+    pub order: RowSortOrder,
 }
 
 /// A range or step that cannot be answered.
@@ -69,31 +72,31 @@ pub enum QueryError {
 
 /// One step of the range.
 #[derive(Clone, Debug, Default)]
-pub struct StepFigures {
-    pub merged: Merged,
-    pub header: Header,
+pub struct StepTotals {
+    pub merged: MergedSeries,
+    pub header: WindowHeader,
 }
 
 /// What was found.
 #[derive(Clone, Debug, Default)]
-pub struct StatisticsAnswer {
+pub struct StatisticsResult {
     pub step_ms: u64,
-    pub total: Merged,
+    pub total: MergedSeries,
     /// By start of the step; steps without data are absent.
-    pub steps: BTreeMap<Millis, StepFigures>,
-    pub endpoints: Vec<Row>,
-    pub backends: Vec<Row>,
+    pub steps: BTreeMap<Millis, StepTotals>,
+    pub endpoints: Vec<TotalsRow>,
+    pub backends: Vec<TotalsRow>,
     /// How many endpoints and backends there are, those beyond `top` included.
     pub counts: [usize; 2],
     /// Calls to the backends that are asked for, together, by start of the step.
-    pub backend_steps: BTreeMap<Millis, Merged>,
+    pub backend_steps: BTreeMap<Millis, MergedSeries>,
     pub nodes: Vec<NodeRow>,
     /// Length of the steps of the next two.
     pub series_step_ms: u64,
-    pub endpoint_series: Vec<SeriesRow>,
-    pub backend_series: Vec<SeriesRow>,
+    pub endpoint_series: Vec<TimeSeriesRow>,
+    pub backend_series: Vec<TimeSeriesRow>,
     pub top_errors: Vec<ErrorRow>,
-    pub process: Vec<(Millis, ProcessStep)>,
+    pub process: Vec<(Millis, ProcessUsage)>,
     /// Where a node is asked for, or a leader's memory: endpoints and backends are known from here on.
     pub detail_from_ms: Option<Millis>,
     /// Whether series were summed as `(other)` on a node or in a window.
@@ -115,8 +118,8 @@ pub fn plan_step(
         return Err(QueryError::TooLong);
     }
     if let Some(step) = step_ms.filter(|step| (1..MINUTE_MS).contains(step)) {
-        let fits = step.is_multiple_of(LIVE_MS) && MINUTE_MS.is_multiple_of(step);
-        return match fits && from + 11 * MINUTE_MS >= now {
+        let is_valid = step.is_multiple_of(LIVE_WINDOW_MS) && MINUTE_MS.is_multiple_of(step);
+        return match is_valid && from + 11 * MINUTE_MS >= now {
             true => aligned((from, to), step, MINUTE_MS),
             false => Err(QueryError::Live),
         };
@@ -140,7 +143,7 @@ fn aligned(
     step: u64,
     window_ms: u64,
 ) -> Result<(Millis, Millis, u64), QueryError> {
-    let from = floor(from, window_ms);
+    let from = align_down(from, window_ms);
     let to = to.div_ceil(window_ms) * window_ms;
     let steps = (to - from).div_ceil(step);
     if steps > MAX_STEPS {
@@ -154,14 +157,18 @@ impl StatisticsQuery {
     ///
     /// # Errors
     /// The step `is_chosen`, and finer than what is left.
-    pub fn fit(&mut self, state: &ClusterState, is_chosen: bool) -> Result<(), QueryError> {
+    pub fn fit_to_retention(
+        &mut self,
+        state: &ClusterState,
+        is_step_explicit: bool,
+    ) -> Result<(), QueryError> {
         if self.step_ms < MINUTE_MS {
             return Ok(());
         }
-        if !state.lacks_minutes(self.from_ms) {
+        if !state.has_evicted_minutes(self.from_ms) {
             return Ok(());
         }
-        if is_chosen && !self.step_ms.is_multiple_of(HOUR_MS) {
+        if is_step_explicit && !self.step_ms.is_multiple_of(HOUR_MS) {
             return Err(QueryError::Step(HOUR_MS));
         }
         let step = self.step_ms.max(HOUR_MS);
@@ -172,8 +179,8 @@ impl StatisticsQuery {
 
     /// Whether only a leader's memory can answer: the state has ten seconds of whole fleets alone.
     pub fn needs_leader(&self) -> bool {
-        let is_whole = self.node.is_none() && !self.is_filtered() && self.backend.is_none();
-        self.step_ms < MINUTE_MS && !is_whole
+        let is_fleet_wide = self.node.is_none() && !self.is_filtered() && self.backend.is_none();
+        self.step_ms < MINUTE_MS && !is_fleet_wide
     }
 
     fn is_filtered(&self) -> bool {
@@ -182,25 +189,25 @@ impl StatisticsQuery {
 }
 
 /// Answers. Costs grow with the windows of the range, not with the fleet, but for the nodes' own totals.
-pub fn query_statistics(state: &ClusterState, query: &StatisticsQuery) -> StatisticsAnswer {
-    answer(&Source::new(state, query, None))
+pub fn query_statistics(state: &ClusterState, query: &StatisticsQuery) -> StatisticsResult {
+    execute_query(&WindowSource::new(state, query, None))
 }
 
-pub(super) fn answer(source: &Source<'_>) -> StatisticsAnswer {
+pub(super) fn execute_query(source: &WindowSource<'_>) -> StatisticsResult {
     let query = source.query;
-    let mut answer = StatisticsAnswer {
+    let mut result = StatisticsResult {
         step_ms: query.step_ms,
-        ..StatisticsAnswer::default()
+        ..StatisticsResult::default()
     };
-    steps(source, &mut answer);
+    add_steps(source, &mut result);
     if query.backend.is_some() {
-        answer.backend_steps = backend_steps(source);
+        result.backend_steps = backend_steps(source);
     }
-    let mut rows = Rows::default();
+    let mut rows = RowAccumulator::default();
     match query.node {
         Some(node) => {
             let hour = source.state.meta().time_ms.saturating_sub(HOUR_MS);
-            answer.detail_from_ms = Some(query.from_ms.max(floor(hour, MINUTE_MS)));
+            result.detail_from_ms = Some(query.from_ms.max(align_down(hour, MINUTE_MS)));
             rows.add_all(source, source.details(node));
         }
         None => {
@@ -209,92 +216,105 @@ pub(super) fn answer(source: &Source<'_>) -> StatisticsAnswer {
         }
     }
     if source.live.is_some() {
-        answer.detail_from_ms = Some(query.from_ms);
+        result.detail_from_ms = Some(query.from_ms);
     }
-    answer.has_other = rows.has_other();
-    answer.top_errors = errors(&rows);
-    answer.endpoints = rows.top(Kind::Endpoint, query);
-    answer.backends = rows.top(Kind::Backend, query);
-    answer.counts = [Kind::Endpoint, Kind::Backend].map(|kind| rows.count(kind));
-    over_time(source, &mut answer);
-    answer.nodes = nodes(source, SMALL_FLEET);
+    result.has_other = rows.has_other();
+    result.top_errors = top_errors(&rows);
+    result.endpoints = rows.top(SeriesKind::Endpoint, query);
+    result.backends = rows.top(SeriesKind::Backend, query);
+    result.counts = [SeriesKind::Endpoint, SeriesKind::Backend].map(|kind| rows.count(kind));
+    add_time_series(source, &mut result);
+    result.nodes = node_rows(source, MAX_DETAILED_NODES);
     if let Some(node) = query.node {
-        answer.process = process(source, node);
+        result.process = process_usage(source, node);
     }
-    answer
+    result
 }
 
 /// The first endpoints and backends of the answer over time; without an order of the query's those that are used most.
-fn over_time(source: &Source<'_>, answer: &mut StatisticsAnswer) {
+fn add_time_series(source: &WindowSource<'_>, result: &mut StatisticsResult) {
     let is_ordered = source.query.top.is_some();
     let mut names = Vec::new();
-    for (kind, rows, most) in [
-        (Kind::Endpoint, &answer.endpoints, MAX_SERIES),
-        (Kind::Backend, &answer.backends, MAX_BACKEND_SERIES),
+    for (kind, rows, limit) in [
+        (SeriesKind::Endpoint, &result.endpoints, MAX_SERIES),
+        (SeriesKind::Backend, &result.backends, MAX_BACKEND_SERIES),
     ] {
-        let mut shown: Vec<_> = rows.iter().collect();
+        let mut selected: Vec<_> = rows.iter().collect();
         if !is_ordered {
-            shown.sort_by_key(|row| std::cmp::Reverse(count(kind, &row.merged)));
+            selected.sort_by_key(|row| std::cmp::Reverse(request_count(kind, &row.merged)));
         }
-        let shown = shown.into_iter().take(most);
-        names.extend(shown.map(|row| (kind, row.first.clone(), row.second.clone())));
+        let selected = selected.into_iter().take(limit);
+        names.extend(selected.map(|row| (kind, row.first.clone(), row.second.clone())));
     }
-    let endpoints = names.iter().filter(|(kind, ..)| *kind == Kind::Endpoint);
+    let endpoints = names
+        .iter()
+        .filter(|(kind, ..)| *kind == SeriesKind::Endpoint);
     let endpoints = endpoints.count();
-    let (step_ms, mut rows) = series(source, &names);
-    answer.series_step_ms = step_ms;
-    answer.backend_series = rows.split_off(endpoints);
-    answer.endpoint_series = rows;
+    let (step_ms, mut rows) = time_series(source, &names);
+    result.series_step_ms = step_ms;
+    result.backend_series = rows.split_off(endpoints);
+    result.endpoint_series = rows;
 }
 
 /// Totals over time: of the fleet, of a node, or of the endpoints that the filters let through.
-fn steps(source: &Source<'_>, answer: &mut StatisticsAnswer) {
+fn add_steps(source: &WindowSource<'_>, result: &mut StatisticsResult) {
     let query = source.query;
     let spans = source.spans(query.step_ms);
     if query.is_filtered() {
-        filtered_steps(source, &spans, answer);
+        add_filtered_steps(source, &spans, result);
     } else {
-        let totals: Box<dyn Iterator<Item = (Millis, Held<'_>)> + '_> =
-            match query.step_ms < source.least_ms() {
-                true => Box::new(source.last_totals()),
+        let totals: Box<dyn Iterator<Item = (Millis, WindowRef<'_>)> + '_> =
+            match query.step_ms < source.min_window_ms() {
+                true => Box::new(source.live_totals()),
                 false => Box::new(source.totals(&spans, query.node)),
             };
         for (start_ms, window) in totals {
-            let step = answer.steps.entry(source.step_of(start_ms, query.step_ms));
+            let step = result
+                .steps
+                .entry(source.step_start(start_ms, query.step_ms));
             let step = step.or_default();
             let header = window.add_total(&mut step.merged);
-            step.header = sum(step.header, header);
+            step.header = sum_headers(step.header, header);
         }
     }
-    for step in answer.steps.values() {
-        answer.total.merge(&step.merged);
+    for step in result.steps.values() {
+        result.total.merge(&step.merged);
     }
 }
 
-fn filtered_steps(source: &Source<'_>, spans: &[(Millis, u64)], answer: &mut StatisticsAnswer) {
-    for window in source.detailed(spans) {
-        let start = source.step_of(window.start_ms, source.query.step_ms);
-        let step = answer.steps.entry(start).or_default();
-        step.header = sum(step.header, window.packed.header());
+fn add_filtered_steps(
+    source: &WindowSource<'_>,
+    spans: &[(Millis, u64)],
+    result: &mut StatisticsResult,
+) {
+    for window in source.detailed_windows(spans) {
+        let start = source.step_start(window.start_ms, source.query.step_ms);
+        let step = result.steps.entry(start).or_default();
+        step.header = sum_headers(step.header, window.packed.header());
         let series = window.packed.series();
-        for cells in series.take_while(|cells| !source.is_past_endpoints(cells)) {
-            if cells.kind == Kind::Endpoint && source.takes_endpoint(cells.first, cells.second) {
-                step.merged.add(&cells);
+        for entry in series.take_while(|entry| !source.is_past_endpoints(entry)) {
+            if entry.kind == SeriesKind::Endpoint
+                && source.matches_endpoint(entry.first, entry.second)
+            {
+                step.merged.add(&entry);
             }
         }
     }
 }
 
 /// Calls over time to the backends that the filter lets through.
-fn backend_steps(source: &Source<'_>) -> BTreeMap<Millis, Merged> {
+fn backend_steps(source: &WindowSource<'_>) -> BTreeMap<Millis, MergedSeries> {
     let query = source.query;
     let spans = source.spans(query.step_ms);
-    let mut steps: BTreeMap<Millis, Merged> = BTreeMap::new();
-    for window in source.detailed(&spans) {
-        let start = source.step_of(window.start_ms, query.step_ms);
-        let backends = window.packed.series().filter(|it| it.kind == Kind::Backend);
-        for cells in backends.filter(|cells| takes_backend(query, cells)) {
-            steps.entry(start).or_default().add(&cells);
+    let mut steps: BTreeMap<Millis, MergedSeries> = BTreeMap::new();
+    for window in source.detailed_windows(&spans) {
+        let start = source.step_start(window.start_ms, query.step_ms);
+        let backends = window
+            .packed
+            .series()
+            .filter(|it| it.kind == SeriesKind::Backend);
+        for entry in backends.filter(|entry| matches_backend(query, entry)) {
+            steps.entry(start).or_default().add(&entry);
         }
     }
     steps

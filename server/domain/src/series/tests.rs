@@ -1,33 +1,34 @@
-mod answers;
 mod eviction;
 mod live;
-mod old_names;
+mod queries;
+mod stale_series;
 
 use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
 use crate::{
-    BackendSample, ClusterState, Command, Digest, EndpointSample, GatewayKind, LogEntry,
-    NodeRegistration, RecordKey, Role, Sample, SampleStream, Sketch, TokenRecord,
+    BackendSample, ClusterState, Command, Digest, EndpointSample, GatewayKind, LatencySketch,
+    LogEntry, NodeRegistration, RecordKey, SampleStreamId, StatisticsSample, TokenRecord,
+    TokenRole,
 };
 
 /// A full hour.
-pub(crate) const START: Millis = 1_800_000_000_000 / HOUR_MS * HOUR_MS;
+pub(crate) const START_MS: Millis = 1_800_000_000_000 / HOUR_MS * HOUR_MS;
 
-pub(crate) struct Group {
+pub(crate) struct TestCluster {
     pub state: ClusterState,
     index: u64,
     pub now: Millis,
     seq: u64,
 }
 
-impl Group {
-    pub fn begun() -> Self {
+impl TestCluster {
+    pub fn bootstrapped() -> Self {
         let mut group = Self {
             state: ClusterState::default(),
             index: 0,
-            now: START,
+            now: START_MS,
             seq: 0,
         };
         group.apply(Command::Bootstrap {
@@ -35,7 +36,7 @@ impl Group {
             first_token: TokenRecord {
                 id: Uuid::from_u128(2),
                 name: "admin".into(),
-                role: Role::Admin,
+                role: TokenRole::Admin,
                 sha256: Digest([7; 32]),
                 created_by: "bootstrap".into(),
                 expires_ms: None,
@@ -62,7 +63,7 @@ impl Group {
         group
     }
 
-    pub fn apply(&mut self, command: Command) -> crate::Outcome {
+    pub fn apply(&mut self, command: Command) -> crate::ApplyOutcome {
         self.index += 1;
         let entry = LogEntry {
             time_ms: self.now,
@@ -75,7 +76,7 @@ impl Group {
 
     /// A node's sample that began at `start_ms`.
     fn record(&mut self, node: u128, start_ms: Millis, endpoints: Vec<EndpointSample>) {
-        let sample = Sample {
+        let sample = StatisticsSample {
             backends: vec![backend(3, 1)],
             ..sample(start_ms, endpoints)
         };
@@ -83,21 +84,21 @@ impl Group {
     }
 
     /// The next sample of a node.
-    pub fn send(&mut self, node: u128, sample: Sample) {
+    pub fn send(&mut self, node: u128, sample: StatisticsSample) {
         self.seq += 1;
-        let sample = Sample {
+        let sample = StatisticsSample {
             seq: self.seq,
             ..sample
         };
         self.apply(Command::RecordStatistics {
             node_id: id(node),
-            stream: SampleStream(Uuid::from_u128(9)),
+            stream: SampleStreamId(Uuid::from_u128(9)),
             samples: vec![sample],
         });
     }
 
     /// A tick each minute, as an idle group has them.
-    pub fn pass(&mut self, ms: u64) {
+    pub fn advance(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
             self.now = (self.now + MINUTE_MS).min(until);
@@ -105,11 +106,11 @@ impl Group {
         }
     }
 
-    fn ask(&self, range_ms: u64) -> StatisticsAnswer {
-        query_statistics(&self.state, &self.asked(range_ms))
+    fn run_query(&self, range_ms: u64) -> StatisticsResult {
+        query_statistics(&self.state, &self.query(range_ms))
     }
 
-    fn asked(&self, range_ms: u64) -> StatisticsQuery {
+    fn query(&self, range_ms: u64) -> StatisticsQuery {
         let to = self.now + MINUTE_MS;
         let from = to.saturating_sub(range_ms + MINUTE_MS);
         let (from_ms, to_ms, step_ms) = plan_step((from, to), None, self.now).expect("a range");
@@ -123,24 +124,24 @@ impl Group {
             to_ms,
             step_ms,
             top: None,
-            order: Order::Requests,
+            order: RowSortOrder::Requests,
         }
     }
 
     /// What the state takes must follow from what it holds, or managers would drop different windows.
-    fn check_bytes(&self) {
-        let read = ClusterState::from_records(self.state.records());
-        let shared = self.state.replaced_by(self.state.records());
-        for read in [read, shared].map(|it| it.expect("readable")) {
-            assert_eq!(read.series_bytes(), self.state.series_bytes());
-            assert_eq!(read.series_meta(), self.state.series_meta());
-            assert!(read.records().eq(self.state.records()));
+    fn assert_round_trip(&self) {
+        let loaded = ClusterState::from_records(self.state.records());
+        let shared = self.state.rebuild_from_records(self.state.records());
+        for loaded in [loaded, shared].map(|it| it.expect("readable")) {
+            assert_eq!(loaded.series_bytes(), self.state.series_bytes());
+            assert_eq!(loaded.series_meta(), self.state.series_meta());
+            assert!(loaded.records().eq(self.state.records()));
         }
     }
 }
 
-pub(crate) fn sample(start_ms: Millis, endpoints: Vec<EndpointSample>) -> Sample {
-    Sample {
+pub(crate) fn sample(start_ms: Millis, endpoints: Vec<EndpointSample>) -> StatisticsSample {
+    StatisticsSample {
         seq: 0,
         start_ms,
         end_ms: start_ms + 10_000,
@@ -168,8 +169,8 @@ pub(crate) fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
 }
 
-fn latency(values: &[f64]) -> Sketch {
-    let mut sketch = Sketch::default();
+fn latency(values: &[f64]) -> LatencySketch {
+    let mut sketch = LatencySketch::default();
     for value in values {
         sketch.add(*value);
     }
@@ -185,77 +186,83 @@ pub(crate) fn endpoint(name: &str, status: &[(u16, u64)], values: &[f64]) -> End
     }
 }
 
-fn one(name: &str, requests: u64) -> Vec<EndpointSample> {
+fn one_endpoint(name: &str, requests: u64) -> Vec<EndpointSample> {
     vec![endpoint(name, &[(200, requests)], &[5.0])]
 }
 
 #[test]
 fn a_month_keeps_every_request_though_the_windows_change() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     for (sent, day) in (0..28).enumerate() {
-        group.record(1, group.now, one("/a", 10));
-        group.record(2, group.now, one("/b", 1));
+        group.record(1, group.now, one_endpoint("/a", 10));
+        group.record(2, group.now, one_endpoint("/b", 1));
         assert_eq!(
-            group.ask(30 * 24 * HOUR_MS).total.requests(),
+            group.run_query(30 * 24 * HOUR_MS).total.requests(),
             11 * (sent as u64 + 1),
             "day {day}"
         );
-        group.pass(24 * HOUR_MS);
+        group.advance(24 * HOUR_MS);
     }
-    let answer = group.ask(30 * 24 * HOUR_MS);
-    let nodes: Vec<_> = answer.nodes.iter().map(|it| it.merged.requests()).collect();
+    let result = group.run_query(30 * 24 * HOUR_MS);
+    let nodes: Vec<_> = result.nodes.iter().map(|it| it.merged.requests()).collect();
     assert_eq!(nodes, [280, 28]);
-    assert_eq!(answer.steps.len(), 28, "one hour of each day");
+    assert_eq!(result.steps.len(), 28, "one hour of each day");
     assert!(
         group
             .state
-            .windows_from(Tier::NodeDetail, 0)
+            .windows_from(WindowTier::NodeDetail, 0)
             .next()
             .is_none()
     );
-    let oldest = group.state.windows_from(Tier::FleetMinute, 0).next();
+    let oldest = group.state.windows_from(WindowTier::FleetMinute, 0).next();
     assert!(oldest.is_none_or(|(key, _)| key.start_ms + 24 * HOUR_MS >= group.now));
-    group.check_bytes();
-    group.pass(31 * 24 * HOUR_MS);
-    assert_eq!(group.ask(30 * 24 * HOUR_MS).total.requests(), 0);
-    let left: Vec<_> = group.state.windows_from(Tier::FleetTotal, 0).collect();
-    assert_eq!(left.len(), 1, "counters for Prometheus never go back");
+    group.assert_round_trip();
+    group.advance(31 * 24 * HOUR_MS);
+    assert_eq!(group.run_query(30 * 24 * HOUR_MS).total.requests(), 0);
+    let remaining: Vec<_> = group
+        .state
+        .windows_from(WindowTier::FleetTotal, 0)
+        .collect();
+    assert_eq!(remaining.len(), 1, "counters for Prometheus never go back");
     assert_eq!(group.state.series_count(), 1);
 }
 
 #[test]
 fn a_sample_that_comes_hours_late_is_in_its_minute_and_in_its_hour_once() {
-    let mut group = Group::begun();
-    group.record(1, START, one("/a", 1));
-    group.pass(5 * HOUR_MS);
-    group.record(1, START + 10_000, one("/a", 10));
-    group.pass(HOUR_MS);
-    assert_eq!(group.ask(7 * HOUR_MS).total.requests(), 11);
-    assert_eq!(group.ask(7 * HOUR_MS).endpoints[0].merged.requests(), 11);
-    let mut hours = group.asked(48 * HOUR_MS);
+    let mut group = TestCluster::bootstrapped();
+    group.record(1, START_MS, one_endpoint("/a", 1));
+    group.advance(5 * HOUR_MS);
+    group.record(1, START_MS + 10_000, one_endpoint("/a", 10));
+    group.advance(HOUR_MS);
+    assert_eq!(group.run_query(7 * HOUR_MS).total.requests(), 11);
+    assert_eq!(
+        group.run_query(7 * HOUR_MS).endpoints[0].merged.requests(),
+        11
+    );
+    let mut hours = group.query(48 * HOUR_MS);
     hours.step_ms = HOUR_MS;
     assert_eq!(query_statistics(&group.state, &hours).total.requests(), 11);
-    let total = SeriesKey::of_fleet(Tier::FleetTotal, 0, &FleetName::default_fleet());
+    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
     let total = group.state.series(&total).expect("a total");
-    let mut all = Merged::default();
-    all.add(&total.find(Kind::Total, "", "").expect("there"));
+    let mut all = MergedSeries::default();
+    all.add(&total.find(SeriesKind::Total, "", "").expect("there"));
     assert_eq!(all.requests(), 11);
 }
 
 #[test]
-fn a_node_with_a_clock_far_ahead_fills_no_window_that_never_runs_out() {
-    let mut group = Group::begun();
-    group.record(1, START + 400 * 24 * HOUR_MS, one("/a", 1));
-    assert_eq!(group.ask(HOUR_MS).total.requests(), 1);
-    group.pass(32 * 24 * HOUR_MS);
+fn samples_from_a_clock_far_ahead_still_expire() {
+    let mut group = TestCluster::bootstrapped();
+    group.record(1, START_MS + 400 * 24 * HOUR_MS, one_endpoint("/a", 1));
+    assert_eq!(group.run_query(HOUR_MS).total.requests(), 1);
+    group.advance(32 * 24 * HOUR_MS);
     assert_eq!(group.state.series_count(), 1, "the fleet's total alone");
 }
 
 #[test]
 fn above_the_limit_the_oldest_windows_go_and_the_total_stays() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     let many = |requests| -> Vec<_> {
-        let names = (0..200).map(|at| format!("/endpoint/{at}"));
+        let names = (0..200).map(|index| format!("/endpoint/{index}"));
         names
             .map(|name| endpoint(&name, &[(200, requests)], &[5.0, 80.0]))
             .collect()
@@ -266,74 +273,73 @@ fn above_the_limit_the_oldest_windows_go_and_the_total_stays() {
     });
     for _ in 0..180 {
         group.record(1, group.now, many(1));
-        group.pass(MINUTE_MS);
+        group.advance(MINUTE_MS);
         assert!(group.state.series_bytes() < (1 << 20) + 40_000);
     }
     assert!(group.state.series_meta().evicted > 0);
-    let newest = group.ask(HOUR_MS);
+    let newest = group.run_query(HOUR_MS);
     assert!(newest.total.requests() > 0, "the newest windows stay");
-    let oldest = group.state.windows_from(Tier::FleetMinute, 0).next();
-    assert!(oldest.is_some_and(|(key, _)| key.start_ms > START));
-    let total = SeriesKey::of_fleet(Tier::FleetTotal, 0, &FleetName::default_fleet());
+    let oldest = group.state.windows_from(WindowTier::FleetMinute, 0).next();
+    assert!(oldest.is_some_and(|(key, _)| key.start_ms > START_MS));
+    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &FleetName::default_fleet());
     assert!(group.state.series(&total).is_some());
-    group.check_bytes();
+    group.assert_round_trip();
 }
 
 #[test]
 fn a_tick_does_a_bounded_piece_of_work_and_catches_up() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     for minute in 0..120 {
-        group.record(1, START + minute * MINUTE_MS, one("/a", 1));
+        group.record(1, START_MS + minute * MINUTE_MS, one_endpoint("/a", 1));
         group.now += MINUTE_MS;
     }
     // Two hours without a tick: 118 minutes wait.
     let mut ticks = 0;
     while group.state.series_meta().folded_until_ms + 3 * MINUTE_MS < group.now {
         let outcome = group.apply(Command::Tick);
-        let hours =
-            |it: &&RecordKey| matches!(it, RecordKey::Series(key) if key.tier == Tier::FleetHour);
+        let hours = |it: &&RecordKey| matches!(it, RecordKey::Series(key) if key.tier == WindowTier::FleetHour);
         assert!(outcome.changed.iter().filter(hours).count() <= 2);
         ticks += 1;
     }
     assert!((7..=9).contains(&ticks), "{ticks}");
-    assert_eq!(group.ask(3 * HOUR_MS).total.requests(), 120);
+    assert_eq!(group.run_query(3 * HOUR_MS).total.requests(), 120);
 }
 
 #[test]
-fn what_changes_after_it_was_passed_on_is_passed_on_again() {
-    let mut group = Group::begun();
-    group.record(1, START, one("/a", 1));
-    group.pass(10 * MINUTE_MS);
-    group.record(1, START + 1_000, one("/a", 1));
+fn a_minute_that_changes_after_its_export_is_exported_again() {
+    let mut group = TestCluster::bootstrapped();
+    group.record(1, START_MS, one_endpoint("/a", 1));
+    group.advance(10 * MINUTE_MS);
+    group.record(1, START_MS + 1_000, one_endpoint("/a", 1));
     assert!(
         group.state.series_meta().late.is_empty(),
         "nobody passes on"
     );
-    let report = |until_ms, late, seen| Command::ReportExport {
+    let report = |until_ms, late, exported_index| Command::ReportExport {
         until_ms,
         late,
-        seen,
+        exported_index,
     };
-    group.apply(report(START + 5 * MINUTE_MS, vec![], group.index));
-    group.record(1, START + 60_000, one("/a", 1));
-    let seen = group.index;
-    group.record(1, START + 70_000, one("/a", 1));
-    let late = |group: &Group| -> Vec<Millis> {
+    group.apply(report(START_MS + 5 * MINUTE_MS, vec![], group.index));
+    group.record(1, START_MS + 60_000, one_endpoint("/a", 1));
+    let exported_index = group.index;
+    group.record(1, START_MS + 70_000, one_endpoint("/a", 1));
+    let late = |group: &TestCluster| -> Vec<Millis> {
         let late = group.state.series_meta().late.iter();
         late.map(|(minute, _)| *minute).collect()
     };
-    assert_eq!(late(&group), [START + 60_000]);
-    group.apply(report(0, vec![START + 60_000], seen));
+    assert_eq!(late(&group), [START_MS + 60_000]);
+    group.apply(report(0, vec![START_MS + 60_000], exported_index));
     assert_eq!(
         late(&group),
-        [START + 60_000],
+        [START_MS + 60_000],
         "it changed after it was read"
     );
-    group.apply(report(0, vec![START + 60_000], seen + 1));
+    group.apply(report(0, vec![START_MS + 60_000], exported_index + 1));
     assert!(late(&group).is_empty());
     assert_eq!(
         group.state.series_meta().exported_until_ms,
-        START + 5 * MINUTE_MS
+        START_MS + 5 * MINUTE_MS
     );
 }
 
@@ -343,25 +349,25 @@ proptest! {
     fn merging_packed_windows_is_adding(parts in prop::collection::vec(
         prop::collection::vec((0_u8..6, 200_u16..600, 1_u64..1_000, 0.0_f64..1e7), 0..8), 1..6)
     ) {
-        let packed: Vec<Packed> = parts.iter().map(|rows| {
+        let packed: Vec<PackedWindow> = parts.iter().map(|rows| {
             let endpoints = rows.iter().map(|(name, code, count, ms)| {
                 endpoint(&format!("/{name}"), &[(*code, *count)], &[*ms])
             });
-            Packed::of_sample(&Sample {
+            PackedWindow::from_sample(&StatisticsSample {
                 seq: 1, start_ms: 0, end_ms: 10, endpoints: endpoints.collect(), backends: vec![],
                 connections: 1, memory_bytes: 1, cpu_ms: 1, restarts: 1,
             })
         }).collect();
-        let empty = Packed::default();
+        let empty = PackedWindow::default();
         let left = packed.iter().fold(empty.clone(), |sum, it| sum.merge(it));
         let right = packed.iter().rev().fold(empty, |sum, it| it.merge(&sum));
         prop_assert_eq!(&left, &right);
         let (mut requests, mut measured) = (0, 0);
-        for cells in left.series().filter(|it| it.kind == Kind::Endpoint) {
-            let mut merged = Merged::default();
+        for cells in left.series().filter(|it| it.kind == SeriesKind::Endpoint) {
+            let mut merged = MergedSeries::default();
             merged.add(&cells);
             requests += merged.requests();
-            measured += merged.measured();
+            measured += merged.latency_count();
         }
         let sent: u64 = parts.iter().flatten().map(|row| row.2).sum();
         prop_assert_eq!(requests, sent);
@@ -386,20 +392,20 @@ proptest! {
             endpoints.push(EndpointSample { method: second, ..endpoint(&first, &[(200, 1)], &[1.0]) });
         }
         backends.truncate(5);
-        let packed = Packed::of_sample(&Sample { backends, ..sample(0, endpoints) });
-        let names: Vec<(Kind, (String, String))> = chosen.iter().map(|(kind, name, method)| {
-            ([Kind::Endpoint, Kind::Backend][usize::from(*kind)], text(*name, *method))
+        let packed = PackedWindow::from_sample(&StatisticsSample { backends, ..sample(0, endpoints) });
+        let names: Vec<(SeriesKind, (String, String))> = chosen.iter().map(|(kind, name, method)| {
+            ([SeriesKind::Endpoint, SeriesKind::Backend][usize::from(*kind)], text(*name, *method))
         }).collect();
         let wanted: Vec<_> = names.iter().enumerate()
-            .map(|(at, (kind, (first, second)))| ((*kind, first.as_str(), second.as_str()), at)).collect();
+            .map(|(index, (kind, (first, second)))| ((*kind, first.as_str(), second.as_str()), index)).collect();
         let mut wanted = wanted;
         wanted.sort_unstable();
-        let key = |cells: &Cells<'_>| (cells.kind, cells.first.to_owned(), cells.second.to_owned());
-        let found: Vec<_> = packed.chosen(&wanted).map(|(at, cells)| (at, key(&cells))).collect();
+        let key = |cells: &PackedSeries<'_>| (cells.kind, cells.first.to_owned(), cells.second.to_owned());
+        let found: Vec<_> = packed.select(&wanted).map(|(index, cells)| (index, key(&cells))).collect();
         let expected: Vec<_> = packed.series()
             .filter_map(|cells| {
-                let at = wanted.iter().find(|it| it.0 == (cells.kind, cells.first, cells.second))?.1;
-                Some((at, key(&cells)))
+                let index = wanted.iter().find(|it| it.0 == (cells.kind, cells.first, cells.second))?.1;
+                Some((index, key(&cells)))
             }).collect();
         prop_assert_eq!(found, expected);
     }

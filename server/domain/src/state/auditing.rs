@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{ClusterState, Transaction, summary};
+use super::{ApplyTransaction, ClusterState, summary};
 use crate::{
-    Applied, AuditActor, AuditAnchor, AuditBroken, AuditRecord, AuditVia, Command, Digest,
-    NodeState, RecordKey, Rejected, audit::cut,
+    AuditActor, AuditAnchor, AuditChainError, AuditChannel, AuditRecord, Command, CommandError,
+    CommandOutput, Digest, NodeState, RecordKey, audit::sanitize_text,
 };
 
 impl ClusterState {
@@ -50,12 +50,12 @@ impl ClusterState {
     ///
     /// # Errors
     /// The first record that does not follow from the one before it.
-    pub fn audit_verify(&self) -> Result<Digest, AuditBroken> {
+    pub fn audit_verify(&self) -> Result<Digest, AuditChainError> {
         let mut previous = self.audit_anchor.hash;
         for record in self.audit.values() {
-            let computed = record.chained(&previous);
+            let computed = record.chain_hash(&previous);
             if computed != record.hash {
-                return Err(AuditBroken {
+                return Err(AuditChainError {
                     index: record.index,
                     says: record.hash,
                     computed,
@@ -67,29 +67,32 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// Runs a command of a caller, and writes it down unless it changed nothing.
     pub(super) fn apply_audited(
         &mut self,
         actor: &AuditActor,
         command: &Command,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         // Wrappers do not nest the other way about: a key is looked up before anything is done.
-        let command = command.plain();
-        let told = summary::before(self.state, command);
+        let command = command.unwrapped();
+        let summary = summary::summarize(self.state, command);
         let result = self.run(command)?;
-        let nothing = result == Applied::Unchanged
-            || matches!(result, Applied::Registered { fresh: false, .. });
-        if !nothing && !self.state.is_forming() {
-            let told = told.after(self.state, command, &result, self.now);
-            self.write_down(actor, told);
+        let is_noop = result == CommandOutput::Unchanged
+            || matches!(result, CommandOutput::Registered { fresh: false, .. });
+        if !is_noop && !self.state.is_forming() {
+            let summary = summary.complete(self.state, command, &result, self.now);
+            self.append_audit_record(actor, summary);
         }
         Ok(result)
     }
 
     /// Runs a command that nobody asked for. What people will ask about is written down, too.
-    pub(super) fn run_unasked(&mut self, command: &Command) -> Result<Applied, Rejected> {
-        if self.state.is_forming() || !is_asked_about(self.state, command) {
+    pub(super) fn run_with_auto_audit(
+        &mut self,
+        command: &Command,
+    ) -> Result<CommandOutput, CommandError> {
+        if self.state.is_forming() || !is_auto_audited(self.state, command) {
             return self.run(command);
         }
         let leader = self.state.meta.leader;
@@ -99,54 +102,54 @@ impl Transaction<'_> {
             name: leader.map_or("a manager".into(), |it| it.name.clone()),
             role: None,
             address: None,
-            via: AuditVia::Manager,
+            via: AuditChannel::Manager,
             request: String::new(),
             action: None,
         };
         self.apply_audited(&actor, command)
     }
 
-    fn write_down(&mut self, actor: &AuditActor, told: summary::Summary) {
-        let asked_for = actor.action.clone();
+    fn append_audit_record(&mut self, actor: &AuditActor, summary: summary::AuditSummary) {
+        let action_override = actor.action.clone();
         let actor = AuditActor {
-            name: cut(&actor.name),
-            request: cut(&actor.request),
+            name: sanitize_text(&actor.name),
+            request: sanitize_text(&actor.request),
             action: None,
             ..actor.clone()
         };
         let mut record = AuditRecord {
             index: self.index,
             time_ms: self.now,
-            action: asked_for.unwrap_or(told.action),
-            subject: cut(&told.subject),
-            fleet: told.fleet,
+            action: action_override.unwrap_or(summary.action),
+            subject: sanitize_text(&summary.subject),
+            fleet: summary.fleet,
             actor,
-            idempotency_key: self.key.take().map(|key| cut(&key)),
-            before: told.before.as_deref().map(cut),
-            after: told.after.as_deref().map(cut),
+            idempotency_key: self.idempotency_key.take().map(|key| sanitize_text(&key)),
+            before: summary.before.as_deref().map(sanitize_text),
+            after: summary.after.as_deref().map(sanitize_text),
             hash: Digest::default(),
         };
-        record.hash = record.chained(&self.state.audit_head());
+        record.hash = record.chain_hash(&self.state.audit_head());
         self.state.audit.insert(self.index, Arc::new(record));
-        self.changed(RecordKey::Audit(self.index));
-        self.forget_audit();
+        self.mark_changed(RecordKey::Audit(self.index));
+        self.prune_audit();
     }
 
-    fn forget_audit(&mut self) {
-        while self.state.audit.len() > AuditRecord::MAX_KEPT {
+    fn prune_audit(&mut self) {
+        while self.state.audit.len() > AuditRecord::MAX_RECORDS {
             let Some((index, oldest)) = self.state.audit.get_min().cloned() else {
                 break;
             };
             self.state.audit.remove(&index);
             self.state.audit_anchor.dropped += 1;
             self.state.audit_anchor.hash = oldest.hash;
-            self.changed_quietly(RecordKey::Audit(index));
-            self.changed_quietly(RecordKey::AuditAnchor);
+            self.mark_changed_quietly(RecordKey::Audit(index));
+            self.mark_changed_quietly(RecordKey::AuditAnchor);
         }
     }
 }
 
-fn is_asked_about(state: &ClusterState, command: &Command) -> bool {
+fn is_auto_audited(state: &ClusterState, command: &Command) -> bool {
     match command {
         // Pods come and go so often that they would push people's actions out of the trail.
         Command::RegisterNodeWith { profile, .. } => !profile.ephemeral,

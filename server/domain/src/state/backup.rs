@@ -1,19 +1,20 @@
 //! How scheduled backups go.
 
-use super::Transaction;
+use super::ApplyTransaction;
 use crate::{
-    Applied, BackupReport, EventKind, FailedBackup, ManagerId, RecordKey, Rejected, SavedBackup,
+    BackupReport, CommandError, CommandOutput, EventKind, FailedBackup, ManagerId, RecordKey,
+    SavedBackup,
 };
 
 /// Longest reason that is kept, in characters.
-const MAX_REASON: usize = 500;
+const MAX_REASON_CHARS: usize = 500;
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_report_backup(
         &mut self,
         report: &BackupReport,
-    ) -> Result<Applied, Rejected> {
-        self.changed(RecordKey::Backup);
+    ) -> Result<CommandOutput, CommandError> {
+        self.mark_changed(RecordKey::Backup);
         match report {
             BackupReport::Saved {
                 manager_id,
@@ -30,7 +31,7 @@ impl Transaction<'_> {
                 });
                 // An event for each would push everything else out.
                 if self.state.backup.failing.take().is_some() {
-                    self.backup_event(
+                    self.emit_backup_event(
                         EventKind::BackupSaved,
                         *manager_id,
                         "backups are written again",
@@ -38,14 +39,14 @@ impl Transaction<'_> {
                 }
             }
             BackupReport::Failed { manager_id, reason } => {
-                let reason: String = reason.chars().take(MAX_REASON).collect();
+                let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
                 let since_ms = self.state.backup.failing.as_ref().map(|it| it.since_ms);
                 if since_ms.is_none() {
-                    let text = self.state.worded(
+                    let text = self.state.text_for_level(
                         format!("backup failed: {reason}"),
                         format!("no backup was written: {reason}"),
                     );
-                    self.backup_event(EventKind::BackupFailed, *manager_id, &text);
+                    self.emit_backup_event(EventKind::BackupFailed, *manager_id, &text);
                 }
                 self.state.backup.failing = Some(FailedBackup {
                     manager_id: *manager_id,
@@ -55,16 +56,16 @@ impl Transaction<'_> {
                 });
             }
         }
-        Ok(Applied::Done)
+        Ok(CommandOutput::Done)
     }
 
-    fn backup_event(&mut self, kind: EventKind, manager_id: ManagerId, text: &str) {
+    fn emit_backup_event(&mut self, kind: EventKind, manager_id: ManagerId, text: &str) {
         let name = match self.state.managers.get(&manager_id) {
             Some(manager) => manager.name.clone(),
             None => manager_id.to_string(),
         };
-        self.event(kind, format!("{name}: {text}"))
-            .about(manager_id, &name);
+        self.emit(kind, format!("{name}: {text}"))
+            .subject(manager_id, &name);
     }
 }
 
@@ -74,14 +75,14 @@ mod tests {
 
     use crate::{BackupReport, ClusterState, Command, EventKind, LogEntry};
 
-    fn report(state: &mut ClusterState, at: u64, report: BackupReport) {
+    fn report(state: &mut ClusterState, time_ms: u64, report: BackupReport) {
         // A group that has not begun takes no reports.
         state.meta.group_id = Some(Uuid::from_u128(1));
         let entry = LogEntry {
-            time_ms: at,
+            time_ms,
             command: Command::ReportBackup(report),
         };
-        state.apply(at, &entry).result.unwrap();
+        state.apply(time_ms, &entry).result.unwrap();
     }
 
     fn failed(reason: &str) -> BackupReport {
@@ -101,21 +102,21 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_failure_and_the_first_success_after_it_are_told() {
+    fn only_the_first_failure_and_the_first_success_after_it_emit_events() {
         let mut state = ClusterState::default();
         report(&mut state, 10, saved(9));
         report(&mut state, 20, failed("no room"));
         report(&mut state, 30, failed(&"x".repeat(5_000)));
         let failing = state.backup().failing.clone().unwrap();
         assert_eq!((failing.since_ms, failing.last_ms), (20, 30));
-        assert_eq!(failing.reason.len(), super::MAX_REASON);
+        assert_eq!(failing.reason.len(), super::MAX_REASON_CHARS);
         report(&mut state, 40, saved(39));
         report(&mut state, 50, saved(49));
         assert_eq!(state.backup().failing, None);
         assert_eq!(state.backup().last.as_ref().unwrap().at_ms, 50);
         let kinds: Vec<_> = state.events().map(|event| event.kind).collect();
         assert_eq!(kinds, [EventKind::BackupSaved, EventKind::BackupFailed]);
-        let read = ClusterState::from_records(state.records()).unwrap();
-        assert_eq!(read.backup(), state.backup());
+        let loaded = ClusterState::from_records(state.records()).unwrap();
+        assert_eq!(loaded.backup(), state.backup());
     }
 }

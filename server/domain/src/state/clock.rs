@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
-use super::Transaction;
+use super::ApplyTransaction;
 use crate::{
-    Applied, ClockHold, Command, EventKind, ManagerId, Millis, RecordKey, Rejected, Seat, advance,
-    span,
+    ClockHold, Command, CommandError, CommandOutput, EventKind, ManagerId, Millis, RecordKey,
+    SeatStatus, advance_time, format_duration,
 };
 
 /// The longest that a seat is held for a node that stopped.
-const MAX_SEAT_MS: Millis = 5 * 60_000;
+const MAX_SEAT_HOLD_MS: Millis = 5 * 60_000;
 
 /// Managers whose clocks are told of; a group has few.
-const MAX_OFF: usize = 64;
+const MAX_SKEWED_CLOCKS: usize = 64;
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// Believes the entry's stamp, or holds it for an operator.
     pub(super) fn advance_clock(&mut self, command: &Command) {
         let before = self.state.meta.time_ms;
         let hold = self.state.clock.hold.as_ref();
-        let advance = advance(before, hold, self.stamp);
+        let advance = advance_time(before, hold, self.entry_time_ms);
         self.now = advance.now;
         self.state.meta.time_ms = advance.now;
         let Some(ahead_ms) = advance.jumped_ms else {
@@ -35,20 +35,20 @@ impl Transaction<'_> {
         let from_ms = hold.map_or(before, |hold| hold.from_ms);
         self.state.clock.hold = Some(ClockHold {
             from_ms,
-            to_ms: self.stamp,
+            to_ms: self.entry_time_ms,
             index: self.index,
             by,
             ahead_ms,
         });
-        self.changed(RecordKey::Clock);
+        self.mark_changed(RecordKey::Clock);
         let name = self.manager_name(by);
         let text = format!(
             "the clock of {name} jumped ahead by {}: lease, licence and reap decisions are held until `clock confirm` or `clock reset`",
-            span(ahead_ms)
+            format_duration(ahead_ms)
         );
-        let event = self.event(EventKind::ClockHeld, text);
+        let event = self.emit(EventKind::ClockHeld, text);
         if let Some(id) = by {
-            event.about(id, &name);
+            event.subject(id, &name);
         }
     }
 
@@ -61,48 +61,51 @@ impl Transaction<'_> {
         }
     }
 
-    pub(super) fn apply_confirm_clock(&mut self, by: &str) -> Result<Applied, Rejected> {
+    pub(super) fn apply_confirm_clock(&mut self, by: &str) -> Result<CommandOutput, CommandError> {
         let Some(hold) = self.state.clock.hold.take() else {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         };
         let from_ms = self.now;
-        self.set_time(self.stamp.max(from_ms));
+        self.set_time(self.entry_time_ms.max(from_ms));
         // What happened while it was held has kept its distance to now.
-        let moved = self.now - from_ms;
-        self.restamp(|at| match at >= hold.from_ms {
-            true => at.saturating_add(moved),
+        let shift_ms = self.now - from_ms;
+        self.adjust_node_timestamps(|at| match at >= hold.from_ms {
+            true => at.saturating_add(shift_ms),
             false => at,
         });
-        self.changed(RecordKey::Clock);
+        self.mark_changed(RecordKey::Clock);
         let text = format!(
             "{by} confirmed the clock: the time moved by {}",
-            span(moved)
+            format_duration(shift_ms)
         );
-        self.event(EventKind::ClockConfirmed, text);
-        self.tell_license_state();
-        Ok(Applied::ClockSet {
+        self.emit(EventKind::ClockConfirmed, text);
+        self.report_license_state();
+        Ok(CommandOutput::ClockSet {
             from_ms,
             to_ms: self.now,
         })
     }
 
-    pub(super) fn apply_reset_clock(&mut self, by: &str) -> Result<Applied, Rejected> {
+    pub(super) fn apply_reset_clock(&mut self, by: &str) -> Result<CommandOutput, CommandError> {
         let from_ms = self.now;
         self.state.clock.hold = None;
-        self.set_time(self.stamp);
+        self.set_time(self.entry_time_ms);
         let now = self.now;
         // Whatever lies in the future now would wait for it.
-        self.restamp(|at| at.min(now));
-        self.rejuvenate_idempotency_keys();
-        self.changed(RecordKey::Clock);
-        let (way, far) = match now >= from_ms {
+        self.adjust_node_timestamps(|at| at.min(now));
+        self.clamp_idempotency_timestamps();
+        self.mark_changed(RecordKey::Clock);
+        let (direction, shift_ms) = match now >= from_ms {
             true => ("ahead", now - from_ms),
             false => ("back", from_ms - now),
         };
-        let text = format!("{by} reset the clock: the time went {way} by {}", span(far));
-        self.event(EventKind::ClockReset, text);
-        self.tell_license_state();
-        Ok(Applied::ClockSet {
+        let text = format!(
+            "{by} reset the clock: the time went {direction} by {}",
+            format_duration(shift_ms)
+        );
+        self.emit(EventKind::ClockReset, text);
+        self.report_license_state();
+        Ok(CommandOutput::ClockSet {
             from_ms,
             to_ms: now,
         })
@@ -112,41 +115,43 @@ impl Transaction<'_> {
         &mut self,
         manager_id: ManagerId,
         ahead_ms: Option<i64>,
-    ) -> Result<Applied, Rejected> {
-        let off = &mut self.state.clock.off;
+    ) -> Result<CommandOutput, CommandError> {
+        let skewed = &mut self.state.clock.skewed;
         let before = match ahead_ms {
-            Some(ahead_ms) if off.len() < MAX_OFF || off.contains_key(&manager_id) => {
-                off.insert(manager_id, ahead_ms)
+            Some(ahead_ms)
+                if skewed.len() < MAX_SKEWED_CLOCKS || skewed.contains_key(&manager_id) =>
+            {
+                skewed.insert(manager_id, ahead_ms)
             }
-            Some(_) => return Ok(Applied::Unchanged),
-            None => off.remove(&manager_id),
+            Some(_) => return Ok(CommandOutput::Unchanged),
+            None => skewed.remove(&manager_id),
         };
         if before == ahead_ms {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        self.changed(RecordKey::Clock);
-        let is_gone = !self.state.managers.contains_key(&manager_id);
-        if ahead_ms.is_none() && is_gone {
-            return Ok(Applied::Done);
+        self.mark_changed(RecordKey::Clock);
+        let is_removed = !self.state.managers.contains_key(&manager_id);
+        if ahead_ms.is_none() && is_removed {
+            return Ok(CommandOutput::Done);
         }
         let name = self.manager_name(Some(manager_id));
         let (kind, text) = match ahead_ms {
             Some(ahead_ms) => {
-                let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
-                let far = span(ahead_ms.unsigned_abs());
-                let text = format!("the clock of {name} is {far} {way} the others'");
+                let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+                let skew = format_duration(ahead_ms.unsigned_abs());
+                let text = format!("the clock of {name} is {skew} {direction} the others'");
                 (EventKind::ClockOff, text)
             }
             None => (
                 EventKind::ClockRight,
-                self.state.worded(
+                self.state.text_for_level(
                     format!("the clock of {name} is back in sync"),
                     format!("the clock of {name} is right again"),
                 ),
             ),
         };
-        self.event(kind, text).about(manager_id, &name);
-        Ok(Applied::Done)
+        self.emit(kind, text).subject(manager_id, &name);
+        Ok(CommandOutput::Done)
     }
 
     pub(super) fn set_time(&mut self, now: Millis) {
@@ -155,41 +160,45 @@ impl Transaction<'_> {
     }
 
     /// Moves the stamps by which nodes are judged.
-    fn restamp(&mut self, moved: impl Fn(Millis) -> Millis) {
-        let latest_seat = self.now.saturating_add(MAX_SEAT_MS);
+    fn adjust_node_timestamps(&mut self, adjust: impl Fn(Millis) -> Millis) {
+        let max_held_until = self.now.saturating_add(MAX_SEAT_HOLD_MS);
         let mut changed = Vec::new();
         for node in self.state.nodes.values() {
             let mut after = node.clone();
-            after.state_since_ms = moved(node.state_since_ms);
-            if let Seat::HeldUntil(until) = node.seat {
-                let begun = moved(until.saturating_sub(MAX_SEAT_MS));
-                after.seat = Seat::HeldUntil((begun + MAX_SEAT_MS).min(latest_seat));
+            after.state_since_ms = adjust(node.state_since_ms);
+            if let SeatStatus::HeldUntil(until) = node.seat {
+                let held_since = adjust(until.saturating_sub(MAX_SEAT_HOLD_MS));
+                after.seat =
+                    SeatStatus::HeldUntil((held_since + MAX_SEAT_HOLD_MS).min(max_held_until));
             }
             if after != *node {
                 changed.push(after);
             }
         }
         for node in changed {
-            self.changed(RecordKey::Node(node.id));
+            self.mark_changed(RecordKey::Node(node.id));
             self.state.nodes.insert(node);
         }
     }
 
     /// Keys stamped in the future would outlive their day.
-    fn rejuvenate_idempotency_keys(&mut self) {
+    fn clamp_idempotency_timestamps(&mut self) {
         let from = (self.now.saturating_add(1), 0);
-        let late: Vec<_> = self.state.idempotency_age.range(from..).collect();
-        let late: Vec<_> = late.into_iter().map(|(k, v)| (*k, v.clone())).collect();
-        for (age, key) in late {
+        let future_keys: Vec<_> = self.state.idempotency_age.range(from..).collect();
+        let future_keys: Vec<_> = future_keys
+            .into_iter()
+            .map(|(k, v)| (*k, v.clone()))
+            .collect();
+        for (age, key) in future_keys {
             self.state.idempotency_age.remove(&age);
-            self.changed(RecordKey::IdempotencyAge(age.0, age.1));
-            let young = (self.now, age.1);
-            self.state.idempotency_age.insert(young, key.clone());
-            self.changed(RecordKey::IdempotencyAge(young.0, young.1));
+            self.mark_changed(RecordKey::IdempotencyAge(age.0, age.1));
+            let new_age = (self.now, age.1);
+            self.state.idempotency_age.insert(new_age, key.clone());
+            self.mark_changed(RecordKey::IdempotencyAge(new_age.0, new_age.1));
             if let Some(record) = self.state.idempotency.get_mut(&key) {
                 Arc::make_mut(record).at_ms = self.now;
             }
-            self.changed(RecordKey::Idempotency(key.to_string()));
+            self.mark_changed(RecordKey::Idempotency(key.to_string()));
         }
     }
 }

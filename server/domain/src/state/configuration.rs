@@ -4,20 +4,23 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::{ClusterState, Fleet, Transaction};
+use super::{ApplyTransaction, ClusterState, FleetRecord};
 use crate::{
-    Applied, AppliedVersion, Command, EventKind, FleetName, Publication, RecordKey, Refusal,
-    Rejected, VersionRecord,
+    AppliedVersion, Command, CommandError, CommandOutput, EventKind, FleetName, RecordKey,
+    VersionPublication, VersionRecord, VersionRefusal,
 };
 
 impl ClusterState {
-    pub(super) fn expect_parent(&self, asked: &Publication) -> Result<(), Rejected> {
-        self.expect_fleet(&asked.fleet)?;
-        let current = self.newest_version(&asked.fleet);
+    pub(super) fn ensure_parent(
+        &self,
+        publication: &VersionPublication,
+    ) -> Result<(), CommandError> {
+        self.ensure_fleet(&publication.fleet)?;
+        let current = self.newest_version(&publication.fleet);
         let current = current.map(|version| (version.number, version.digest));
-        match current.map(|(_, digest)| digest) == asked.parent {
+        match current.map(|(_, digest)| digest) == publication.parent {
             true => Ok(()),
-            false => Err(Rejected::StaleParent { current }),
+            false => Err(CommandError::StaleParent { current }),
         }
     }
 
@@ -38,39 +41,43 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// Makes the fleet's next version. Its number and generation.
-    pub(super) fn add_published(&mut self, asked: &Publication) -> (u64, u64) {
-        let number = self.state.fleet(&asked.fleet).map_or(0, |it| it.newest) + 1;
+    pub(super) fn create_version(&mut self, publication: &VersionPublication) -> (u64, u64) {
+        let number = self
+            .state
+            .fleet(&publication.fleet)
+            .map_or(0, |it| it.newest)
+            + 1;
         self.state.meta.generation += 1;
         let generation = self.state.meta.generation;
-        let fleet = Fleet {
-            name: asked.fleet.clone(),
+        let fleet = FleetRecord {
+            name: publication.fleet.clone(),
             newest: number,
             generation,
         };
         let version = VersionRecord {
-            fleet: asked.fleet.clone(),
+            fleet: publication.fleet.clone(),
             number,
-            digest: asked.digest,
-            parent: asked.parent,
+            digest: publication.digest,
+            parent: publication.parent,
             generation,
-            author: asked.author.clone(),
-            message: asked.message.clone(),
+            author: publication.author.clone(),
+            message: publication.message.clone(),
             published_ms: self.now,
-            size_bytes: asked.size_bytes,
-            body: asked.body.clone(),
+            size_bytes: publication.size_bytes,
+            body: publication.body.clone(),
         };
         self.state
-            .add_version(&asked.fleet, number, Arc::new(version));
-        self.state.fleets.insert(asked.fleet.clone(), fleet);
-        self.changed(RecordKey::Fleet(asked.fleet.clone()));
-        self.changed(RecordKey::Version(asked.fleet.clone(), number));
-        self.event(
+            .add_version(&publication.fleet, number, Arc::new(version));
+        self.state.fleets.insert(publication.fleet.clone(), fleet);
+        self.mark_changed(RecordKey::Fleet(publication.fleet.clone()));
+        self.mark_changed(RecordKey::Version(publication.fleet.clone(), number));
+        self.emit(
             EventKind::VersionPublished,
-            format!("{} published v{number}", asked.author),
+            format!("{} published v{number}", publication.author),
         )
-        .fleet(&asked.fleet)
+        .fleet(&publication.fleet)
         .version(number);
         (number, generation)
     }
@@ -78,7 +85,7 @@ impl Transaction<'_> {
     pub(super) fn apply_acknowledge_version(
         &mut self,
         command: &Command,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let Command::AcknowledgeVersion {
             node_id,
             epoch,
@@ -89,11 +96,11 @@ impl Transaction<'_> {
             refusal,
         } = command
         else {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         };
         let now = self.now;
         let before = self.state.node(*node_id).cloned();
-        let before = before.ok_or(Rejected::NoSuchNode(*node_id))?;
+        let before = before.ok_or(CommandError::NoSuchNode(*node_id))?;
         let order = (*epoch, *generation);
         let is_stale =
             (before.applied.as_ref()).is_some_and(|it| order < (it.epoch, it.generation));
@@ -102,43 +109,43 @@ impl Transaction<'_> {
             (self.state.version(&before.fleet, *number)).is_some_and(|it| it.digest == *digest);
         if is_known && !is_stale {
             match refusal {
-                Some(_) => self.note_refused(&before.fleet, *number),
-                None => self.note_applied(&before, *number),
+                Some(_) => self.on_version_refused(&before.fleet, *number),
+                None => self.on_version_applied(&before, *number),
             }
         }
         let keeps_refusal = self.state.is_fallback(&before, *number);
         let mut node = self.node_mut(*node_id)?;
         let last = node.applied.as_ref();
         if is_stale {
-            return Err(Rejected::StaleAcknowledgement {
+            return Err(CommandError::StaleAcknowledgement {
                 epoch: *epoch,
                 generation: *generation,
             });
         }
         if let Some(text) = refusal {
-            let known = node.refusal.as_ref();
-            if known.is_some_and(|refusal| refusal.number == *number && refusal.text == *text) {
-                return Ok(Applied::Unchanged);
+            let previous = node.refusal.as_ref();
+            if previous.is_some_and(|refusal| refusal.number == *number && refusal.text == *text) {
+                return Ok(CommandOutput::Unchanged);
             }
-            node.refusal = Some(Refusal {
+            node.refusal = Some(VersionRefusal {
                 number: *number,
                 text: text.clone(),
                 at_ms: now,
             });
-            let node = node.done();
-            self.event(
+            let node = node.finish();
+            self.emit(
                 EventKind::VersionRefused,
                 format!("{} refused v{number}", node.name),
             )
             .node(&node)
             .version(*number);
-            return Ok(Applied::Done);
+            return Ok(CommandOutput::Done);
         }
-        let same = last.is_some_and(|applied| {
+        let is_duplicate = last.is_some_and(|applied| {
             (applied.epoch, applied.generation) == order && applied.rendered == *rendered
         });
-        if same {
-            return Ok(Applied::Unchanged);
+        if is_duplicate {
+            return Ok(CommandOutput::Unchanged);
         }
         node.refusal.take_if(|_| !keeps_refusal);
         node.applied = Some(AppliedVersion {
@@ -149,13 +156,13 @@ impl Transaction<'_> {
             rendered: *rendered,
             at_ms: now,
         });
-        let node = node.done();
-        self.event(
+        let node = node.finish();
+        self.emit(
             EventKind::VersionApplied,
             format!("{} applied v{number}", node.name),
         )
         .node(&node)
         .version(*number);
-        Ok(Applied::Done)
+        Ok(CommandOutput::Done)
     }
 }

@@ -1,23 +1,30 @@
 //! The end of one group and the beginning of the next with the same state.
 
-use super::{ClusterState, Transaction};
+use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Applied, EpochCause, EventKind, FormerGroup, ManagerId, NewEpoch, RecordKey, Rejected,
-    SecretRecord,
+    CommandError, CommandOutput, EpochCause, EventKind, FormerGroup, ManagerId, NewEpoch,
+    RecordKey, SecretRecord,
 };
 
 impl ClusterState {
     /// Log index at which the group began to go on with another one's state; 0 where it never did. Who has read that one
     /// below this index may have seen what is not in the state.
-    pub fn epoch_began(&self) -> u64 {
+    pub fn epoch_start_index(&self) -> u64 {
         self.lineage.last().map_or(0, |former| former.index + 1)
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// Every order is newer than any of the former group's: orders are compared by epoch first.
-    pub(super) fn apply_begin_epoch(&mut self, new: &NewEpoch) -> Result<Applied, Rejected> {
-        let former = self.state.meta.group_id.ok_or(Rejected::NotBootstrapped)?;
+    pub(super) fn apply_begin_epoch(
+        &mut self,
+        new: &NewEpoch,
+    ) -> Result<CommandOutput, CommandError> {
+        let former = self
+            .state
+            .meta
+            .group_id
+            .ok_or(CommandError::NotBootstrapped)?;
         let used = former == new.group_id
             || self
                 .state
@@ -25,17 +32,17 @@ impl Transaction<'_> {
                 .iter()
                 .any(|group| group.group_id == new.group_id);
         if used {
-            return Err(Rejected::GroupIdUsed(new.group_id));
+            return Err(CommandError::GroupIdUsed(new.group_id));
         }
         if new.epoch <= self.state.meta.epoch {
-            return Err(Rejected::EpochTooLow {
+            return Err(CommandError::EpochTooLow {
                 least: self.state.meta.epoch + 1,
             });
         }
         // An operator is at work, and the state may be days old: the stamp is believed.
         self.state.clock.hold = None;
-        self.set_time(self.stamp.max(self.now));
-        self.changed(RecordKey::Clock);
+        self.set_time(self.entry_time_ms.max(self.now));
+        self.mark_changed(RecordKey::Clock);
         let ended = FormerGroup {
             group_id: former,
             epoch: self.state.meta.epoch,
@@ -44,40 +51,40 @@ impl Transaction<'_> {
             cause: new.cause,
         };
         self.state.lineage.push_back(ended);
-        while self.state.lineage.len() > FormerGroup::MAX {
+        while self.state.lineage.len() > FormerGroup::MAX_RECORDS {
             self.state.lineage.pop_front();
         }
-        self.changed(RecordKey::Lineage);
+        self.mark_changed(RecordKey::Lineage);
         self.state.meta.group_id = Some(new.group_id);
         self.state.meta.epoch = new.epoch;
         self.state.meta.leader = None;
         // The state may be older than the last rotation, and the secret that it names may be gone for good.
         if self.state.secret != SecretRecord::default() {
             self.state.secret = SecretRecord::default();
-            self.changed(RecordKey::Secret);
+            self.mark_changed(RecordKey::Secret);
         }
-        self.forget_managers_but(new.manager_id);
+        self.remove_managers_except(new.manager_id);
         let kind = match new.cause {
             EpochCause::Restored => EventKind::GroupRestored,
             EpochCause::Recovered => EventKind::GroupRecovered,
         };
         let (group, epoch) = (new.group_id, self.state.meta.epoch);
         let message = format!("{}; now group {group}, epoch {epoch}", new.message);
-        self.event(kind, message);
-        Ok(Applied::Done)
+        self.emit(kind, message);
+        Ok(CommandOutput::Done)
     }
 
-    fn forget_managers_but(&mut self, kept: ManagerId) {
-        let gone: Vec<ManagerId> = self
+    fn remove_managers_except(&mut self, survivor: ManagerId) {
+        let removed: Vec<ManagerId> = self
             .state
             .managers
             .keys()
-            .filter(|id| **id != kept)
+            .filter(|id| **id != survivor)
             .copied()
             .collect();
-        for id in gone {
+        for id in removed {
             self.state.managers.remove(&id);
-            self.changed(RecordKey::Manager(id));
+            self.mark_changed(RecordKey::Manager(id));
         }
     }
 }
@@ -87,13 +94,17 @@ mod tests {
     use uuid::Uuid;
 
     use crate::{
-        Applied, ClusterState, Command, Digest, EpochCause, EventKind, LogEntry, ManagerRecord,
-        NewEpoch, Rejected, Role, TokenRecord,
+        ClusterState, Command, CommandError, CommandOutput, Digest, EpochCause, EventKind,
+        LogEntry, ManagerRecord, NewEpoch, TokenRecord, TokenRole,
     };
 
     const NOW: u64 = 1_800_000_000_000;
 
-    fn apply(state: &mut ClusterState, index: u64, command: Command) -> Result<Applied, Rejected> {
+    fn apply(
+        state: &mut ClusterState,
+        index: u64,
+        command: Command,
+    ) -> Result<CommandOutput, CommandError> {
         let entry = LogEntry {
             time_ms: NOW + index,
             command,
@@ -112,12 +123,12 @@ mod tests {
         })
     }
 
-    fn begun() -> ClusterState {
+    fn bootstrapped() -> ClusterState {
         let mut state = ClusterState::default();
         let first_token = TokenRecord {
             id: Uuid::from_u128(1),
             name: "admin".into(),
-            role: Role::Admin,
+            role: TokenRole::Admin,
             sha256: Digest([7; 32]),
             created_by: "bootstrap".into(),
             expires_ms: None,
@@ -143,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_new_epoch_keeps_the_data_forgets_the_managers_and_remembers_the_group() {
-        let mut state = begun();
+        let mut state = bootstrapped();
         let tokens = state.tokens().count();
         apply(&mut state, 20, begin_epoch(2)).unwrap();
         let meta = state.meta();
@@ -155,49 +166,49 @@ mod tests {
         assert_eq!(former.len(), 1);
         assert_eq!(former[0].group_id, Uuid::from_u128(1));
         assert_eq!((former[0].epoch, former[0].index), (1, 19));
-        assert_eq!(state.epoch_began(), 20);
+        assert_eq!(state.epoch_start_index(), 20);
         let event = state.events().next().unwrap();
         assert_eq!(event.kind, EventKind::GroupRecovered);
         assert!(event.message.contains("epoch 2"), "{}", event.message);
-        let read = ClusterState::from_records(state.records()).unwrap();
-        assert!(read.lineage().eq(state.lineage()));
+        let loaded = ClusterState::from_records(state.records()).unwrap();
+        assert!(loaded.lineage().eq(state.lineage()));
     }
 
     #[test]
     fn a_group_id_is_used_once() {
-        let mut state = begun();
+        let mut state = bootstrapped();
         apply(&mut state, 20, begin_epoch(2)).unwrap();
         for used in [1, 2] {
             let rejected = apply(&mut state, 21, begin_epoch(used)).unwrap_err();
-            assert_eq!(rejected, Rejected::GroupIdUsed(Uuid::from_u128(used)));
+            assert_eq!(rejected, CommandError::GroupIdUsed(Uuid::from_u128(used)));
         }
         assert_eq!(state.meta().epoch, 2);
     }
 
     #[test]
     fn an_epoch_never_goes_back_or_stays() {
-        let mut state = begun();
+        let mut state = bootstrapped();
         apply(&mut state, 20, begin_epoch(7)).unwrap();
         assert_eq!(state.meta().epoch, 7);
         for lower in 2..7 {
             let rejected = apply(&mut state, 21, begin_epoch(lower)).unwrap_err();
-            assert_eq!(rejected, Rejected::EpochTooLow { least: 8 });
+            assert_eq!(rejected, CommandError::EpochTooLow { least: 8 });
         }
     }
 
     #[test]
-    fn what_never_began_has_no_next_epoch() {
+    fn a_new_epoch_is_rejected_before_bootstrap() {
         let mut state = ClusterState::default();
         let rejected = apply(&mut state, 1, begin_epoch(2)).unwrap_err();
-        assert_eq!(rejected, Rejected::NotBootstrapped);
+        assert_eq!(rejected, CommandError::NotBootstrapped);
     }
 
     #[test]
     fn only_the_newest_groups_are_remembered() {
-        let mut state = begun();
+        let mut state = bootstrapped();
         for group in 2..100 {
             apply(&mut state, 20, begin_epoch(group)).unwrap();
         }
-        assert_eq!(state.lineage().count(), crate::FormerGroup::MAX);
+        assert_eq!(state.lineage().count(), crate::FormerGroup::MAX_RECORDS);
     }
 }

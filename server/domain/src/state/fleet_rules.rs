@@ -1,69 +1,73 @@
 //! What rollouts go by: a fleet's policy, its freeze, and its nodes' labels.
 
-use super::{ClusterState, Transaction};
+use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Applied, Canary, EventKind, FleetName, Freeze, How, Labels, NodeId, NodeState, Policy,
-    RecordKey, Rejected,
+    CanarySelector, CommandError, CommandOutput, EventKind, FleetName, NodeId, NodeLabels,
+    NodeState, RecordKey, RolloutFreeze, RolloutOptions, RolloutPolicy,
 };
 
 impl ClusterState {
-    pub fn policy(&self, fleet: &FleetName) -> Option<&Policy> {
+    pub fn policy(&self, fleet: &FleetName) -> Option<&RolloutPolicy> {
         self.policies.get(fleet)
     }
 
-    pub fn freeze(&self, fleet: &FleetName) -> Option<&Freeze> {
+    pub fn freeze(&self, fleet: &FleetName) -> Option<&RolloutFreeze> {
         self.freezes.get(fleet)
     }
 
-    pub fn labels(&self, node: NodeId) -> Option<&Labels> {
+    pub fn labels(&self, node: NodeId) -> Option<&NodeLabels> {
         self.labels.get(&node)
     }
 
     /// A misspelt label would quietly make for one canary. A fleet without nodes may yet get it.
-    pub(super) fn expect_label(&self, fleet: &FleetName, policy: &Policy) -> Result<(), Rejected> {
+    pub(super) fn ensure_canary_label(
+        &self,
+        fleet: &FleetName,
+        policy: &RolloutPolicy,
+    ) -> Result<(), CommandError> {
         let key = match &policy.canary {
-            Some(Canary::Each(key)) => key,
-            Some(Canary::Size(_)) | None => return Ok(()),
-            Some(selector) => return self.expect_selected(fleet, selector),
+            Some(CanarySelector::Each(key)) => key,
+            Some(CanarySelector::Size(_)) | None => return Ok(()),
+            Some(selector) => return self.ensure_canary_matches(fleet, selector),
         };
         let mut nodes = self.nodes_of(fleet).peekable();
         if nodes.peek().is_none() || nodes.any(|it| self.label(it.id, key).is_some()) {
             return Ok(());
         }
-        Err(Rejected::RolloutState(format!(
+        Err(CommandError::RolloutState(format!(
             "no node of fleet {fleet} has the label `{key}`: correct it, or add it to `labels` in the nodes' settings"
         )))
     }
 
     /// Another node must not silently take the place of a chosen canary.
-    pub(super) fn expect_selected(
+    pub(super) fn ensure_canary_matches(
         &self,
         fleet: &FleetName,
-        canary: &Canary,
-    ) -> Result<(), Rejected> {
+        canary: &CanarySelector,
+    ) -> Result<(), CommandError> {
         let active = self
             .nodes_of(fleet)
             .filter(|it| it.state == NodeState::Active);
         let active: Vec<_> = active.collect();
         let missing = match canary {
-            Canary::Named(names) => {
+            CanarySelector::Named(names) => {
                 let is_missing = |name: &&String| active.iter().all(|it| it.name != **name);
                 names
                     .iter()
                     .find(is_missing)
                     .map(|it| format!("is named {it}"))
             }
-            Canary::Labelled { key, value } => {
+            CanarySelector::Labelled { key, value } => {
                 let is_found = active
                     .iter()
                     .any(|it| canary.selects(self, it.id, &it.name));
                 (!is_found).then(|| format!("has the label {key}={value}"))
             }
-            Canary::Size(_) | Canary::Each(_) => None,
+            CanarySelector::Size(_) | CanarySelector::Each(_) => None,
         };
         match missing.filter(|_| !active.is_empty()) {
             None => Ok(()),
-            Some(missing) => Err(Rejected::RolloutState(format!(
+            Some(missing) => Err(CommandError::RolloutState(format!(
                 "no active node of fleet {fleet} {missing}: start it, or choose another canary with --canary"
             ))),
         }
@@ -73,40 +77,46 @@ impl ClusterState {
         self.labels(node)?.get(key).map(String::as_str)
     }
 
-    pub(super) fn expect_fleet(&self, fleet: &FleetName) -> Result<(), Rejected> {
+    pub(super) fn ensure_fleet(&self, fleet: &FleetName) -> Result<(), CommandError> {
         match self.fleets.contains_key(fleet) {
             true => Ok(()),
-            false => Err(Rejected::NoSuchFleet(fleet.clone())),
+            false => Err(CommandError::NoSuchFleet(fleet.clone())),
         }
     }
 
-    pub(super) fn expect_unfrozen(&self, fleet: &FleetName, how: &How) -> Result<(), Rejected> {
+    pub(super) fn ensure_unfrozen(
+        &self,
+        fleet: &FleetName,
+        options: &RolloutOptions,
+    ) -> Result<(), CommandError> {
         match self.freeze(fleet) {
-            Some(freeze) if !how.attended && how.urgent.is_none() => Err(Rejected::Frozen {
-                fleet: fleet.clone(),
-                by: freeze.by.clone(),
-                reason: freeze.reason.clone(),
-            }),
+            Some(freeze) if !options.attended && options.urgent.is_none() => {
+                Err(CommandError::Frozen {
+                    fleet: fleet.clone(),
+                    by: freeze.by.clone(),
+                    reason: freeze.reason.clone(),
+                })
+            }
             _ => Ok(()),
         }
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// A rollout that is under way keeps the rules that it began with.
     pub(super) fn apply_set_policy(
         &mut self,
         fleet: &FleetName,
-        policy: Option<&Policy>,
+        policy: Option<&RolloutPolicy>,
         by: &str,
-    ) -> Result<Applied, Rejected> {
-        self.state.expect_fleet(fleet)?;
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
         if self.state.policy(fleet) == policy {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
         let text = match policy {
             Some(policy) => {
-                self.state.expect_label(fleet, policy)?;
+                self.state.ensure_canary_label(fleet, policy)?;
                 self.state.policies.insert(fleet.clone(), policy.clone());
                 format!("{by} set the rollout policy of fleet {fleet}: {policy}")
             }
@@ -115,9 +125,9 @@ impl Transaction<'_> {
                 format!("{by} removed the rollout policy of fleet {fleet}")
             }
         };
-        self.changed(RecordKey::Policy(fleet.clone()));
-        self.event(EventKind::PolicyChanged, text).fleet(fleet);
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::Policy(fleet.clone()));
+        self.emit(EventKind::PolicyChanged, text).fleet(fleet);
+        Ok(CommandOutput::Done)
     }
 
     pub(super) fn apply_set_freeze(
@@ -125,14 +135,14 @@ impl Transaction<'_> {
         fleet: &FleetName,
         reason: Option<&str>,
         by: &str,
-    ) -> Result<Applied, Rejected> {
-        self.state.expect_fleet(fleet)?;
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
         if self.state.freeze(fleet).map(|it| it.reason.as_str()) == reason {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
         let (kind, text) = match reason {
             Some(reason) => {
-                let freeze = Freeze {
+                let freeze = RolloutFreeze {
                     by: by.into(),
                     reason: reason.into(),
                     since_ms: self.now,
@@ -150,43 +160,43 @@ impl Transaction<'_> {
                 )
             }
         };
-        self.changed(RecordKey::Freeze(fleet.clone()));
-        self.event(kind, text).fleet(fleet);
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::Freeze(fleet.clone()));
+        self.emit(kind, text).fleet(fleet);
+        Ok(CommandOutput::Done)
     }
 
     pub(super) fn apply_set_labels(
         &mut self,
         node_id: NodeId,
-        labels: &Labels,
-    ) -> Result<Applied, Rejected> {
+        labels: &NodeLabels,
+    ) -> Result<CommandOutput, CommandError> {
         if !self.state.nodes.contains_key(&node_id) {
-            return Err(Rejected::NoSuchNode(node_id));
+            return Err(CommandError::NoSuchNode(node_id));
         }
         let before = match labels.is_empty() {
             true => self.state.labels.remove(&node_id),
             false => self.state.labels.insert(node_id, labels.clone()),
         };
         if before.unwrap_or_default() == *labels {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        self.changed(RecordKey::Labels(node_id));
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::Labels(node_id));
+        Ok(CommandOutput::Done)
     }
 
     /// For a fleet that is removed.
-    pub(super) fn forget_rollouts(&mut self, fleet: &FleetName) {
+    pub(super) fn remove_rollout_state(&mut self, fleet: &FleetName) {
         if self.state.policies.remove(fleet).is_some() {
-            self.changed(RecordKey::Policy(fleet.clone()));
+            self.mark_changed(RecordKey::Policy(fleet.clone()));
         }
         if self.state.freezes.remove(fleet).is_some() {
-            self.changed(RecordKey::Freeze(fleet.clone()));
+            self.mark_changed(RecordKey::Freeze(fleet.clone()));
         }
         if self.state.fleet_judges.remove(fleet).is_some() {
-            self.changed(RecordKey::FleetJudge(fleet.clone()));
+            self.mark_changed(RecordKey::FleetJudge(fleet.clone()));
         }
         if self.state.orders.remove(fleet).is_some() {
-            self.changed(RecordKey::Orders(fleet.clone()));
+            self.mark_changed(RecordKey::Orders(fleet.clone()));
         }
         for id in self
             .state
@@ -194,7 +204,7 @@ impl Transaction<'_> {
             .map(|it| it.id)
             .collect::<Vec<_>>()
         {
-            self.forget_rollout(fleet, id);
+            self.remove_rollout(fleet, id);
         }
     }
 }

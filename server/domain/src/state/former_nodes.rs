@@ -1,7 +1,7 @@
 //! Who removed nodes were: a node's record goes a day after its removal, its figures stay for a month.
 
-use super::Transaction;
-use crate::{ClusterState, FormerNode, NodeId, NodeRecord, RecordKey, Tier};
+use super::ApplyTransaction;
+use crate::{ClusterState, FormerNode, NodeId, NodeRecord, RecordKey, WindowTier};
 
 /// Beyond it the one that was removed first is forgotten.
 pub(super) const MAX_FORMER_NODES: usize = 4_096;
@@ -25,9 +25,9 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// A node is removed. Of one that never reported there is nothing that would need its name.
-    pub(super) fn remember_node(&mut self, node: &NodeRecord, reason: &str) {
+    pub(super) fn record_former_node(&mut self, node: &NodeRecord, reason: &str) {
         if self.state.is_forming() || node.reported_until_ms.is_none() {
             return;
         }
@@ -39,38 +39,38 @@ impl Transaction<'_> {
             reason: reason.to_owned(),
         };
         self.state.former_nodes.insert(node.id, former);
-        self.changed(RecordKey::FormerNode(node.id));
+        self.mark_changed(RecordKey::FormerNode(node.id));
         if self.state.former_nodes.len() > MAX_FORMER_NODES {
             let all = self.state.former_nodes.values();
-            let first = all.min_by_key(|node| (node.removed_ms, node.id));
-            if let Some(id) = first.map(|node| node.id) {
-                self.forget_former_node(id);
+            let oldest = all.min_by_key(|node| (node.removed_ms, node.id));
+            if let Some(id) = oldest.map(|node| node.id) {
+                self.remove_former_node(id);
             }
         }
     }
 
     /// The record of a removed node goes. One that was removed while the group formed is remembered now; why it went, nobody knows any more.
-    pub(super) fn remember_forgotten(&mut self, node: &NodeRecord) {
+    pub(super) fn backfill_former_node(&mut self, node: &NodeRecord) {
         if !self.state.former_nodes.contains_key(&node.id) {
-            self.remember_node(node, "");
+            self.record_former_node(node, "");
         }
     }
 
     /// It is back, or its figures have run out.
-    pub(super) fn forget_former_node(&mut self, id: NodeId) {
+    pub(super) fn remove_former_node(&mut self, id: NodeId) {
         if self.state.former_nodes.remove(&id).is_some() {
-            self.changed(RecordKey::FormerNode(id));
+            self.mark_changed(RecordKey::FormerNode(id));
         }
     }
 
     /// With each tick.
-    pub(super) fn forget_former_nodes(&mut self) {
-        let keep_ms = Tier::NodeHour.keep_ms().unwrap_or(0);
-        let oldest = self.now.saturating_sub(keep_ms);
+    pub(super) fn prune_former_nodes(&mut self) {
+        let retention_ms = WindowTier::NodeHour.retention_ms().unwrap_or(0);
+        let cutoff = self.now.saturating_sub(retention_ms);
         let all = self.state.former_nodes.values();
-        let over = all.filter(|node| node.removed_ms < oldest);
-        for id in over.map(|node| node.id).collect::<Vec<_>>() {
-            self.forget_former_node(id);
+        let expired = all.filter(|node| node.removed_ms < cutoff);
+        for id in expired.map(|node| node.id).collect::<Vec<_>>() {
+            self.remove_former_node(id);
         }
     }
 }

@@ -7,11 +7,13 @@
 
 use std::sync::Arc;
 
-use super::{ClusterState, Transaction, membership::KEEP_WINDOWS_MS};
-use crate::{FleetName, NodeId, Packed, RELEASED_LEVEL, RecordKey, Sample, WindowKey};
+use super::{ApplyTransaction, ClusterState, membership::WINDOW_RETENTION_MS};
+use crate::{
+    FleetName, NodeId, PackedWindow, RELEASED_LEVEL, RecordKey, StatisticsSample, WindowKey,
+};
 
 /// Windows that are taken over by each entry that concerns statistics.
-const TAKE_OVER_AT_ONCE: usize = 32;
+const MAX_MIGRATED_PER_ENTRY: usize = 32;
 
 impl ClusterState {
     /// Whether the group has not been raised to the level of a release yet.
@@ -20,39 +22,53 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
-    pub(super) fn add_to_window(&mut self, fleet: &FleetName, node_id: NodeId, sample: &Sample) {
+impl ApplyTransaction<'_> {
+    pub(super) fn add_to_legacy_window(
+        &mut self,
+        fleet: &FleetName,
+        node_id: NodeId,
+        sample: &StatisticsSample,
+    ) {
         let key = WindowKey {
             fleet: fleet.clone(),
             start_ms: sample.window_start_ms(),
             node_id,
         };
-        let window = self.state.windows.entry(key.clone()).or_default();
+        let window = self.state.legacy_windows.entry(key.clone()).or_default();
         Arc::make_mut(window).add(sample);
-        self.changed(RecordKey::Window(key));
+        self.mark_changed(RecordKey::Window(key));
     }
 
     /// Once the group is raised its windows become those that all groups have, some at a time.
-    pub(super) fn take_over_windows(&mut self) {
-        if self.state.is_forming() || self.state.windows.is_empty() {
+    pub(super) fn migrate_legacy_windows(&mut self) {
+        if self.state.is_forming() || self.state.legacy_windows.is_empty() {
             return;
         }
-        let some = self.state.windows.iter().rev().take(TAKE_OVER_AT_ONCE);
-        let some: Vec<_> = some.map(|(key, it)| (key.clone(), it.clone())).collect();
-        for (key, window) in some {
-            let packed = Packed::of_window(&window);
+        let batch = self
+            .state
+            .legacy_windows
+            .iter()
+            .rev()
+            .take(MAX_MIGRATED_PER_ENTRY);
+        let batch: Vec<_> = batch.map(|(key, it)| (key.clone(), it.clone())).collect();
+        for (key, window) in batch {
+            let packed = PackedWindow::from_legacy_window(&window);
             self.add_packed(&key.fleet, key.node_id, key.start_ms, &packed);
-            self.state.windows.remove(&key);
-            self.changed(RecordKey::Window(key));
+            self.state.legacy_windows.remove(&key);
+            self.mark_changed(RecordKey::Window(key));
         }
     }
 
-    pub(super) fn forget_windows(&mut self) {
-        let oldest = self.now.saturating_sub(KEEP_WINDOWS_MS);
-        let over = self.state.windows.keys().filter(|it| it.start_ms < oldest);
-        for key in over.cloned().collect::<Vec<_>>() {
-            self.state.windows.remove(&key);
-            self.changed(RecordKey::Window(key));
+    pub(super) fn prune_legacy_windows(&mut self) {
+        let cutoff = self.now.saturating_sub(WINDOW_RETENTION_MS);
+        let expired = self
+            .state
+            .legacy_windows
+            .keys()
+            .filter(|it| it.start_ms < cutoff);
+        for key in expired.cloned().collect::<Vec<_>>() {
+            self.state.legacy_windows.remove(&key);
+            self.mark_changed(RecordKey::Window(key));
         }
     }
 }

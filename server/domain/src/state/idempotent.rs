@@ -2,31 +2,34 @@
 
 use std::sync::Arc;
 
-use super::Transaction;
-use crate::{Applied, Command, Digest, IdempotencyRecord, RecordKey, Rejected};
+use super::ApplyTransaction;
+use crate::{Command, CommandError, CommandOutput, Digest, IdempotencyRecord, RecordKey};
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_idempotent(
         &mut self,
         key: &str,
         request: &Digest,
         command: &Command,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         if let Some(first) = self.state.idempotency.get(key) {
-            let forgotten = self.now.saturating_sub(first.at_ms) >= IdempotencyRecord::KEEP_MS;
-            if !forgotten && first.request != *request {
-                return Err(Rejected::IdempotencyKeyReused { index: first.index });
+            let is_expired =
+                self.now.saturating_sub(first.at_ms) >= IdempotencyRecord::RETENTION_MS;
+            if !is_expired && first.request != *request {
+                return Err(CommandError::IdempotencyKeyReused { index: first.index });
             }
-            if !forgotten {
-                return Ok(Applied::Replayed {
+            if !is_expired {
+                return Ok(CommandOutput::Replayed {
                     index: first.index,
                     result: Box::new(first.result.clone()),
                 });
             }
         }
         // Commands do not nest: a wrapped wrapper is answered as its inner command.
-        let own = key.split_once(':').map_or(key, |(_, own)| own);
-        self.key = Some(own.into());
+        let caller_key = key
+            .split_once(':')
+            .map_or(key, |(_, caller_key)| caller_key);
+        self.idempotency_key = Some(caller_key.into());
         let result = match command {
             Command::Idempotent { command, .. } => self.run(command),
             command => self.run(command),
@@ -39,13 +42,13 @@ impl Transaction<'_> {
         };
         if let Some(old) = self.state.idempotency.insert(key.into(), Arc::new(record)) {
             self.state.idempotency_age.remove(&(old.at_ms, old.index));
-            self.changed(RecordKey::IdempotencyAge(old.at_ms, old.index));
+            self.mark_changed(RecordKey::IdempotencyAge(old.at_ms, old.index));
         }
         let age = (self.now, self.index);
         self.state.idempotency_age.insert(age, key.into());
-        self.changed(RecordKey::Idempotency(key.into()));
-        self.changed(RecordKey::IdempotencyAge(age.0, age.1));
-        self.forget_idempotency_keys();
+        self.mark_changed(RecordKey::Idempotency(key.into()));
+        self.mark_changed(RecordKey::IdempotencyAge(age.0, age.1));
+        self.prune_idempotency_keys();
         result
     }
 }

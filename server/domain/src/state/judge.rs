@@ -2,18 +2,20 @@
 
 use std::sync::{Arc, LazyLock};
 
-use super::{ClusterState, Transaction};
-use crate::rollout::RolloutJudge;
+use super::{ApplyTransaction, ClusterState};
+use crate::rollout::RolloutJudgeRecord;
 use crate::{
-    Applied, Command, ComparisonDetails, EventKind, ExternalCheck, FleetJudge, FleetName,
-    JUDGE_LEVEL, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS, RecordKey, Rejected, Rollout,
+    Command, CommandError, CommandOutput, ComparisonDetails, EventKind, ExternalCheck,
+    FleetJudgeConfig, FleetName, JUDGE_LEVEL, JudgeOptions, JudgeSettings, MAX_EXTERNAL_CHECKS,
+    RecordKey, Rollout,
 };
 
-static DEFAULT_FLEET_JUDGE: LazyLock<FleetJudge> = LazyLock::new(FleetJudge::default);
-static DEFAULT_ROLLOUT_JUDGE: LazyLock<RolloutJudge> = LazyLock::new(RolloutJudge::default);
+static DEFAULT_FLEET_JUDGE: LazyLock<FleetJudgeConfig> = LazyLock::new(FleetJudgeConfig::default);
+static DEFAULT_ROLLOUT_JUDGE: LazyLock<RolloutJudgeRecord> =
+    LazyLock::new(RolloutJudgeRecord::default);
 
 impl ClusterState {
-    pub fn fleet_judge(&self, fleet: &FleetName) -> &FleetJudge {
+    pub fn fleet_judge(&self, fleet: &FleetName) -> &FleetJudgeConfig {
         self.fleet_judges.get(fleet).unwrap_or(&DEFAULT_FLEET_JUDGE)
     }
 
@@ -26,7 +28,7 @@ impl ClusterState {
         self.rollout_judge(rollout).details.as_ref()
     }
 
-    pub(super) fn rollout_judge(&self, rollout: &Rollout) -> &RolloutJudge {
+    pub(super) fn rollout_judge(&self, rollout: &Rollout) -> &RolloutJudgeRecord {
         let stored = self
             .rollout_judges
             .get(&(rollout.fleet.clone(), rollout.id));
@@ -34,10 +36,14 @@ impl ClusterState {
     }
 
     /// With the fleet's settings where `asked` has none.
-    pub(super) fn complete_options(&self, fleet: &FleetName, asked: &JudgeOptions) -> JudgeOptions {
+    pub(super) fn effective_judge_options(
+        &self,
+        fleet: &FleetName,
+        requested: &JudgeOptions,
+    ) -> JudgeOptions {
         JudgeOptions {
-            settings: (asked.settings.clone()).or(self.fleet_judge(fleet).settings.clone()),
-            expected: asked.expected.clone(),
+            settings: (requested.settings.clone()).or(self.fleet_judge(fleet).settings.clone()),
+            expected: requested.expected.clone(),
         }
     }
 
@@ -46,12 +52,12 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_with_judge_options(
         &mut self,
         options: &JudgeOptions,
         command: &Command,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         self.judge_options = options.clone();
         self.run(command)
     }
@@ -62,7 +68,7 @@ impl Transaction<'_> {
         fleet: &FleetName,
         settings: &JudgeSettings,
         by: &str,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let text = format!(
             "{by} set the judge of fleet {fleet}: {}",
             settings.describe()
@@ -77,10 +83,10 @@ impl Transaction<'_> {
         name: &str,
         check: Option<&ExternalCheck>,
         by: &str,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let checks = &self.state.fleet_judge(fleet).checks;
         if check.is_some() && checks.len() >= MAX_EXTERNAL_CHECKS && !checks.contains_key(name) {
-            return Err(Rejected::RolloutState(format!(
+            return Err(CommandError::RolloutState(format!(
                 "fleet {fleet} has {MAX_EXTERNAL_CHECKS} external checks, which is the limit: remove one"
             )));
         }
@@ -96,54 +102,56 @@ impl Transaction<'_> {
         &mut self,
         fleet: &FleetName,
         event: String,
-        change: impl FnOnce(&mut FleetJudge),
-    ) -> Result<Applied, Rejected> {
-        self.state.expect_fleet(fleet)?;
+        change: impl FnOnce(&mut FleetJudgeConfig),
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
         let mut judge = self.state.fleet_judge(fleet).clone();
         change(&mut judge);
         if judge == *self.state.fleet_judge(fleet) {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        if judge == FleetJudge::default() {
+        if judge == FleetJudgeConfig::default() {
             self.state.fleet_judges.remove(fleet);
         } else {
             self.state.fleet_judges.insert(fleet.clone(), judge);
         }
-        self.changed(RecordKey::FleetJudge(fleet.clone()));
-        self.event(EventKind::PolicyChanged, event).fleet(fleet);
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::FleetJudge(fleet.clone()));
+        self.emit(EventKind::PolicyChanged, event).fleet(fleet);
+        Ok(CommandOutput::Done)
     }
 
     /// For a rollout that begins with this entry.
     pub(super) fn store_judge_options(&mut self, rollout: &Rollout) {
-        let asked = std::mem::take(&mut self.judge_options);
-        let judge = RolloutJudge {
-            options: self.state.complete_options(&rollout.fleet, &asked),
-            asked,
+        let requested = std::mem::take(&mut self.judge_options);
+        let judge = RolloutJudgeRecord {
+            options: self
+                .state
+                .effective_judge_options(&rollout.fleet, &requested),
+            requested,
             details: None,
         };
-        if judge != RolloutJudge::default() {
+        if judge != RolloutJudgeRecord::default() {
             self.store_rollout_judge(rollout, judge);
         }
     }
 
     /// Adds the options that the publisher of an earlier attempt gave.
     pub(super) fn inherit_judge_options(&mut self, earlier: &Rollout) {
-        let inherited = self.state.rollout_judge(earlier).asked.clone();
+        let inherited = self.state.rollout_judge(earlier).requested.clone();
         self.judge_options = std::mem::take(&mut self.judge_options).or(inherited);
     }
 
     pub(super) fn store_details(&mut self, rollout: &Rollout, details: &ComparisonDetails) {
-        let judge = RolloutJudge {
-            details: Some((rollout.at, details.clone())),
+        let judge = RolloutJudgeRecord {
+            details: Some((rollout.batch_index, details.clone())),
             ..self.state.rollout_judge(rollout).clone()
         };
         self.store_rollout_judge(rollout, judge);
     }
 
-    fn store_rollout_judge(&mut self, rollout: &Rollout, judge: RolloutJudge) {
+    fn store_rollout_judge(&mut self, rollout: &Rollout, judge: RolloutJudgeRecord) {
         let (fleet, id) = (rollout.fleet.clone(), rollout.id);
-        self.changed(RecordKey::RolloutJudge(fleet.clone(), id));
+        self.mark_changed(RecordKey::RolloutJudge(fleet.clone(), id));
         self.state
             .rollout_judges
             .insert((fleet, id), Arc::new(judge));

@@ -1,49 +1,49 @@
 //! Changes of the gossip key ring, and which nodes have taken them over.
 
-use super::Transaction;
+use super::ApplyTransaction;
 use crate::{
-    Applied, ClusterState, EventKind, GossipKeyId, GossipKeyRecord, Keyring, NodeId, NodeState,
-    RecordKey, Rejected,
+    ClusterState, CommandError, CommandOutput, EventKind, GossipKeyId, GossipKeyRecord,
+    GossipKeyring, NodeId, NodeState, RecordKey,
 };
 
 /// Nodes that are named in a refusal.
-const MAX_NAMED: usize = 20;
+const MAX_NAMES_IN_ERROR: usize = 20;
 
 impl ClusterState {
     /// Which keys authenticate gossip.
-    pub fn keyring(&self) -> &Keyring {
+    pub fn keyring(&self) -> &GossipKeyring {
         &self.keyring
     }
 
     /// The newest revision of the ring that a node says it holds; 0 before the first.
-    pub fn keyring_held(&self, node_id: NodeId) -> u64 {
-        self.keyring_held.get(&node_id).copied().unwrap_or(0)
+    pub fn acked_keyring_revision(&self, node_id: NodeId) -> u64 {
+        self.keyring_acks.get(&node_id).copied().unwrap_or(0)
     }
 
     /// Living nodes that have not acknowledged a revision of the ring. Who is away fetches the ring when it is back. One
     /// that is unreachable may only be cut off from the managers, and gossip with the others: within the grace time it
     /// is back or down.
     pub fn nodes_without_keyring(&self, revision: u64) -> Vec<NodeId> {
-        let living = [NodeState::Active, NodeState::Unreachable];
-        let living = self.nodes().filter(|it| living.contains(&it.state));
-        let behind = living.filter(|it| self.keyring_held(it.id) < revision);
-        behind.map(|it| it.id).collect()
+        let live = [NodeState::Active, NodeState::Unreachable];
+        let live = self.nodes().filter(|it| live.contains(&it.state));
+        let lagging = live.filter(|it| self.acked_keyring_revision(it.id) < revision);
+        lagging.map(|it| it.id).collect()
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_install_gossip_key(
         &mut self,
         record: &GossipKeyRecord,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let ring = &self.state.keyring;
         if ring.key(record.id).is_some() {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        if ring.keys.len() >= Keyring::MAX_KEYS {
-            return Err(Rejected::TooMany {
+        if ring.keys.len() >= GossipKeyring::MAX_KEYS {
+            return Err(CommandError::TooMany {
                 what: "gossip keys".into(),
-                limit: Keyring::MAX_KEYS as u64,
+                limit: GossipKeyring::MAX_KEYS as u64,
             });
         }
         let (now, revision) = (self.now, ring.revision + 1);
@@ -61,24 +61,30 @@ impl Transaction<'_> {
         &mut self,
         id: Option<GossipKeyId>,
         by: &str,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let ring = &self.state.keyring;
         if ring.in_use == id {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        let held_since = match id {
+        let installed_revision = match id {
             Some(id) => ring.key(id).map(|key| key.revision),
             None => (!ring.initial_removed).then_some(0),
         };
-        let held_since = held_since.ok_or(Rejected::NoSuchGossipKey)?;
-        self.all_hold(held_since)?;
+        let installed_revision = installed_revision.ok_or(CommandError::NoSuchGossipKey)?;
+        self.ensure_keyring_acked(installed_revision)?;
         let ring = &mut self.state.keyring;
         ring.revision += 1;
         ring.in_use = id;
         ring.in_use_revision = ring.revision;
-        let text = self.state.worded(
-            format!("{by} switched to the gossip key {}", Keyring::name(id)),
-            format!("{by} put the gossip key {} into use", Keyring::name(id)),
+        let text = self.state.text_for_level(
+            format!(
+                "{by} switched to the gossip key {}",
+                GossipKeyring::key_name(id)
+            ),
+            format!(
+                "{by} put the gossip key {} into use",
+                GossipKeyring::key_name(id)
+            ),
         );
         self.keyring_changed(text)
     }
@@ -87,27 +93,30 @@ impl Transaction<'_> {
         &mut self,
         id: Option<GossipKeyId>,
         by: &str,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let ring = &self.state.keyring;
         let present = match id {
             Some(id) => ring.key(id).is_some(),
             None => !ring.initial_removed,
         };
         if !present {
-            return Err(Rejected::NoSuchGossipKey);
+            return Err(CommandError::NoSuchGossipKey);
         }
         if ring.in_use == id {
-            return Err(Rejected::GossipKeyInUse);
+            return Err(CommandError::GossipKeyInUse);
         }
         // Who still signs with the old key would be silent for the others.
-        self.all_hold(ring.in_use_revision)?;
+        self.ensure_keyring_acked(ring.in_use_revision)?;
         let ring = &mut self.state.keyring;
         ring.revision += 1;
         match id {
             Some(id) => ring.keys.retain(|key| key.id != id),
             None => ring.initial_removed = true,
         }
-        let text = format!("{by} removed the gossip key {}", Keyring::name(id));
+        let text = format!(
+            "{by} removed the gossip key {}",
+            GossipKeyring::key_name(id)
+        );
         self.keyring_changed(text)
     }
 
@@ -115,35 +124,37 @@ impl Transaction<'_> {
         &mut self,
         node_id: NodeId,
         revision: u64,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         if !self.state.nodes.contains_key(&node_id) {
-            return Err(Rejected::NoSuchNode(node_id));
+            return Err(CommandError::NoSuchNode(node_id));
         }
-        if self.state.keyring_held(node_id) == revision || revision > self.state.keyring.revision {
-            return Ok(Applied::Unchanged);
+        if self.state.acked_keyring_revision(node_id) == revision
+            || revision > self.state.keyring.revision
+        {
+            return Ok(CommandOutput::Unchanged);
         }
-        self.state.keyring_held.insert(node_id, revision);
-        self.changed(RecordKey::KeyringHeld(node_id));
-        Ok(Applied::Done)
+        self.state.keyring_acks.insert(node_id, revision);
+        self.mark_changed(RecordKey::KeyringHeld(node_id));
+        Ok(CommandOutput::Done)
     }
 
-    fn all_hold(&self, revision: u64) -> Result<(), Rejected> {
-        let behind = self.state.nodes_without_keyring(revision);
-        if behind.is_empty() {
+    fn ensure_keyring_acked(&self, revision: u64) -> Result<(), CommandError> {
+        let lagging = self.state.nodes_without_keyring(revision);
+        if lagging.is_empty() {
             return Ok(());
         }
-        let named = behind.iter().take(MAX_NAMED);
-        let named = named.filter_map(|id| self.state.node(*id));
-        Err(Rejected::GossipKeyAwaited {
-            nodes: named.map(|node| node.name.clone()).collect(),
-            total: behind.len() as u32,
+        let listed = lagging.iter().take(MAX_NAMES_IN_ERROR);
+        let listed = listed.filter_map(|id| self.state.node(*id));
+        Err(CommandError::GossipKeyNotDistributed {
+            nodes: listed.map(|node| node.name.clone()).collect(),
+            total: lagging.len() as u32,
         })
     }
 
-    fn keyring_changed(&mut self, text: String) -> Result<Applied, Rejected> {
-        self.changed(RecordKey::Keyring);
-        self.event(EventKind::GossipKeysChanged, text);
-        Ok(Applied::Done)
+    fn keyring_changed(&mut self, text: String) -> Result<CommandOutput, CommandError> {
+        self.mark_changed(RecordKey::Keyring);
+        self.emit(EventKind::GossipKeysChanged, text);
+        Ok(CommandOutput::Done)
     }
 }
 
@@ -154,14 +165,14 @@ mod tests {
     use uuid::Uuid;
 
     use crate::{
-        Applied, ClusterState, Command, Digest, EventKind, FleetName, GatewayKind, GossipKeyId,
-        GossipKeyRecord, LogEntry, NodeId, NodeRegistration, NodeState, Rejected, Role, SecretId,
-        TokenRecord,
+        ClusterState, Command, CommandError, CommandOutput, Digest, EventKind, FleetName,
+        GatewayKind, GossipKeyId, GossipKeyRecord, LogEntry, NodeId, NodeRegistration, NodeState,
+        SecretId, TokenRecord, TokenRole,
     };
 
     const NOW: u64 = 1_800_000_000_000;
 
-    fn apply(state: &mut ClusterState, command: Command) -> Result<Applied, Rejected> {
+    fn apply(state: &mut ClusterState, command: Command) -> Result<CommandOutput, CommandError> {
         // Events are kept by index, so each entry has its own.
         static INDEX: AtomicU64 = AtomicU64::new(1);
         let entry = LogEntry {
@@ -172,22 +183,22 @@ mod tests {
         state.apply(index, &entry).result
     }
 
-    fn begun(nodes: u128) -> ClusterState {
+    fn bootstrapped(nodes: u128) -> ClusterState {
         let mut state = ClusterState::default();
         let first_token = TokenRecord {
             id: Uuid::nil(),
             name: "admin".into(),
-            role: Role::Admin,
+            role: TokenRole::Admin,
             sha256: Digest([0; 32]),
             created_by: "test".into(),
             expires_ms: None,
         };
         let group_id = Uuid::from_u128(1);
-        let begin = Command::Bootstrap {
+        let bootstrap = Command::Bootstrap {
             group_id,
             first_token,
         };
-        apply(&mut state, begin).expect("begun");
+        apply(&mut state, bootstrap).expect("begun");
         for id in 1..=nodes {
             let registration = NodeRegistration {
                 node_id: NodeId(Uuid::from_u128(id)),
@@ -206,7 +217,7 @@ mod tests {
         state
     }
 
-    fn install(state: &mut ClusterState, byte: u8) -> Result<Applied, Rejected> {
+    fn install(state: &mut ClusterState, byte: u8) -> Result<CommandOutput, CommandError> {
         let record = GossipKeyRecord {
             id: GossipKeyId([byte; 8]),
             secret: SecretId([9; 8]),
@@ -219,113 +230,116 @@ mod tests {
         apply(state, Command::InstallGossipKey(record))
     }
 
-    fn using(byte: u8) -> Command {
+    fn use_key(byte: u8) -> Command {
         Command::UseGossipKey {
             id: Some(GossipKeyId([byte; 8])),
             by: "admin".into(),
         }
     }
 
-    fn removing(byte: Option<u8>) -> Command {
+    fn remove_key(byte: Option<u8>) -> Command {
         Command::RemoveGossipKey {
             id: byte.map(|byte| GossipKeyId([byte; 8])),
             by: "admin".into(),
         }
     }
 
-    fn held(state: &mut ClusterState, node: u128) {
+    fn acknowledge(state: &mut ClusterState, node: u128) {
         let revision = state.keyring().revision;
         let node_id = NodeId(Uuid::from_u128(node));
-        let said = Command::AcknowledgeKeyring { node_id, revision };
-        apply(state, said).expect("taken down");
+        let command = Command::AcknowledgeKeyring { node_id, revision };
+        apply(state, command).expect("taken down");
     }
 
     #[test]
     fn a_key_is_used_and_the_old_one_removed_only_when_every_living_node_holds_it() {
-        let mut state = begun(2);
-        assert_eq!(install(&mut state, 1), Ok(Applied::Done));
-        held(&mut state, 1);
-        let awaited = Rejected::GossipKeyAwaited {
+        let mut state = bootstrapped(2);
+        assert_eq!(install(&mut state, 1), Ok(CommandOutput::Done));
+        acknowledge(&mut state, 1);
+        let not_distributed = CommandError::GossipKeyNotDistributed {
             nodes: vec!["node-2".into()],
             total: 1,
         };
-        assert_eq!(apply(&mut state, using(1)), Err(awaited.clone()));
-        held(&mut state, 2);
-        assert_eq!(apply(&mut state, using(1)), Ok(Applied::Done));
-        held(&mut state, 1);
-        assert_eq!(apply(&mut state, removing(None)), Err(awaited));
-        held(&mut state, 2);
-        assert_eq!(apply(&mut state, removing(None)), Ok(Applied::Done));
+        assert_eq!(apply(&mut state, use_key(1)), Err(not_distributed.clone()));
+        acknowledge(&mut state, 2);
+        assert_eq!(apply(&mut state, use_key(1)), Ok(CommandOutput::Done));
+        acknowledge(&mut state, 1);
+        assert_eq!(apply(&mut state, remove_key(None)), Err(not_distributed));
+        acknowledge(&mut state, 2);
+        assert_eq!(apply(&mut state, remove_key(None)), Ok(CommandOutput::Done));
         assert!(state.keyring().initial_removed);
-        let told = state.events();
-        let told = told.filter(|it| it.kind == EventKind::GossipKeysChanged);
-        assert_eq!(told.count(), 3);
+        let events = state.events();
+        let events = events.filter(|it| it.kind == EventKind::GossipKeysChanged);
+        assert_eq!(events.count(), 3);
         let records: Vec<_> = state.records().collect();
         let loaded = ClusterState::from_records(records).expect("its own records");
         assert_eq!(loaded.keyring(), state.keyring());
-        assert_eq!(loaded.keyring_held, state.keyring_held);
+        assert_eq!(loaded.keyring_acks, state.keyring_acks);
     }
 
     #[test]
-    fn who_is_away_holds_up_nobody_and_what_is_in_use_stays() {
-        let mut state = begun(2);
-        let away = Command::LeaveNode {
+    fn a_stopped_node_does_not_block_rotation_and_the_key_in_use_cannot_be_removed() {
+        let mut state = bootstrapped(2);
+        let leave = Command::LeaveNode {
             node_id: NodeId(Uuid::from_u128(2)),
             hold_seat: true,
         };
-        apply(&mut state, away).expect("left");
+        apply(&mut state, leave).expect("left");
         install(&mut state, 1).expect("installed");
-        held(&mut state, 1);
-        assert_eq!(apply(&mut state, using(1)), Ok(Applied::Done));
+        acknowledge(&mut state, 1);
+        assert_eq!(apply(&mut state, use_key(1)), Ok(CommandOutput::Done));
         assert_eq!(
-            apply(&mut state, removing(Some(1))),
-            Err(Rejected::GossipKeyInUse)
+            apply(&mut state, remove_key(Some(1))),
+            Err(CommandError::GossipKeyInUse)
         );
         assert_eq!(
-            apply(&mut state, removing(Some(7))),
-            Err(Rejected::NoSuchGossipKey)
+            apply(&mut state, remove_key(Some(7))),
+            Err(CommandError::NoSuchGossipKey)
         );
-        assert_eq!(apply(&mut state, using(7)), Err(Rejected::NoSuchGossipKey));
+        assert_eq!(
+            apply(&mut state, use_key(7)),
+            Err(CommandError::NoSuchGossipKey)
+        );
     }
 
     #[test]
     fn an_unreachable_node_is_waited_for_until_it_is_down() {
-        let mut state = begun(2);
+        let mut state = bootstrapped(2);
         install(&mut state, 1).expect("installed");
-        held(&mut state, 1);
-        let moves = |from, to| Command::SetNodeState {
+        acknowledge(&mut state, 1);
+        let transition = |from, to| Command::SetNodeState {
             node_id: NodeId(Uuid::from_u128(2)),
             from,
             from_since_ms: NOW,
             to,
             reason: "silent".into(),
         };
-        let unreachable = moves(NodeState::Active, NodeState::Unreachable);
+        let unreachable = transition(NodeState::Active, NodeState::Unreachable);
         apply(&mut state, unreachable).expect("unreachable");
-        let behind = |state: &ClusterState| state.nodes_without_keyring(1).len();
-        assert_eq!(behind(&state), 1);
+        let lagging = |state: &ClusterState| state.nodes_without_keyring(1).len();
+        assert_eq!(lagging(&state), 1);
         assert!(matches!(
-            apply(&mut state, using(1)),
-            Err(Rejected::GossipKeyAwaited { total: 1, .. })
+            apply(&mut state, use_key(1)),
+            Err(CommandError::GossipKeyNotDistributed { total: 1, .. })
         ));
-        let down = moves(NodeState::Unreachable, NodeState::Down);
+        let down = transition(NodeState::Unreachable, NodeState::Down);
         apply(&mut state, down).expect("down");
-        assert_eq!(apply(&mut state, using(1)), Ok(Applied::Done));
+        assert_eq!(apply(&mut state, use_key(1)), Ok(CommandOutput::Done));
     }
 
     #[test]
     fn a_ring_is_bounded_and_an_untouched_one_leaves_no_record() {
-        let mut state = begun(0);
+        let mut state = bootstrapped(0);
         let keys = state.records().map(|(key, _)| key);
         let keys: Vec<_> = keys.map(|key| crate::RecordKey::from_bytes(&key)).collect();
         assert!(!keys.contains(&Ok(crate::RecordKey::Keyring)));
         for byte in 1..=4 {
-            assert_eq!(install(&mut state, byte), Ok(Applied::Done));
+            assert_eq!(install(&mut state, byte), Ok(CommandOutput::Done));
         }
-        assert_eq!(install(&mut state, 1), Ok(Applied::Unchanged));
+        assert_eq!(install(&mut state, 1), Ok(CommandOutput::Unchanged));
         assert!(matches!(
             install(&mut state, 5),
-            Err(Rejected::TooMany { limit: 4, .. })
+            Err(CommandError::TooMany { limit: 4, .. })
         ));
     }
 }

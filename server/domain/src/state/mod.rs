@@ -1,49 +1,49 @@
 //! The replicated state and how commands change it.
 
+mod address_changes;
 mod auditing;
 mod backup;
+mod bundle_files;
 mod clock;
 mod configuration;
-mod departed;
-mod ended_tokens;
 mod epoch;
-mod files;
+mod expired_tokens;
 mod fleet_rules;
 mod fleets;
 mod former_nodes;
 mod forming;
-mod goodbyes;
 mod idempotent;
+mod incidents;
 mod judge;
 mod keyring;
 mod leases;
 mod licensing;
 mod membership;
-mod moves;
+mod node_leave;
+mod node_operations;
 mod node_profiles;
 mod node_table;
 mod nodes;
-mod old_names;
-mod operation;
 mod orders;
 mod persist;
 mod pruning;
 mod read;
-mod recording;
+mod removed_managers;
 mod revoked_nodes;
 mod rollout_members;
 mod rollout_steps;
 mod rollouts;
+mod samples;
 mod seat_count;
 mod secret;
 mod series;
 mod serving;
 mod sharing;
-mod staging;
+mod stale_series;
 mod summary;
 mod tokens;
 mod transaction;
-mod troubles;
+mod uploads;
 mod wording;
 
 #[cfg(test)]
@@ -56,55 +56,56 @@ use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::rollout::Orders;
-use crate::series::Windows;
+use crate::rollout::FleetOrders;
+use crate::series::WindowStore;
 use crate::{
-    Applied, AuditAnchor, AuditRecord, BackupStatus, Changes, ClockRecord, Command, Digest,
-    DrainOrder, Event, EventKind, FileDrift, FleetName, FormerGroup, FormerNode, Freeze,
-    GatewayKind, How, IdempotencyRecord, JoinTokenRecord, Keyring, Labels, LicenseNotes,
-    LicenseRecord, LicenseState, LogEntry, ManagerId, ManagerRecord, Millis, NodeCertificate,
-    NodeId, NodeMove, NodeNote, NodeProfile, Outcome, Policy, RecentSample, Rejected, Rollout,
-    SecretRecord, SeriesMeta, StagedBody, TokenId, TokenRecord, TokenScope, Trouble,
-    VersionHistory, VersionRecord, WindowKey, statistics::NodeWindow,
+    ApplyOutcome, AuditAnchor, AuditRecord, BackupStatus, ClockRecord, ClusterEvent,
+    ClusterIncident, Command, CommandError, CommandOutput, Digest, DrainOrder, EventKind,
+    FileDrift, FleetName, FormerGroup, FormerNode, GatewayKind, GossipBlockage, GossipKeyring,
+    IdempotencyRecord, JoinTokenRecord, LicenseRecord, LicenseState, LicenseTracking, LogEntry,
+    ManagerId, ManagerRecord, Millis, NodeAddressChange, NodeCertificate, NodeId, NodeLabels,
+    NodeProfile, PendingUpload, Rollout, RolloutFreeze, RolloutOptions, RolloutPolicy,
+    SampleSummary, SecretRecord, SeriesMeta, TokenId, TokenRecord, TokenScope, TopicChanges,
+    VersionHistory, VersionRecord, WindowKey, statistics::LegacyNodeWindow,
 };
-pub use files::StoredFile;
+pub use bundle_files::StoredBundleFile;
 use node_table::NodeTable;
 pub use pruning::{DEFAULT_KEEP_VERSIONS, MAX_VERSION_RECORDS, MIN_KEEP_VERSIONS};
-use transaction::Transaction;
+use transaction::ApplyTransaction;
 pub use wording::plural;
 
 /// Everything that the managers agree on. Cloning is cheap: the maps share their structure.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterState {
-    pub(crate) meta: Meta,
+    pub(crate) meta: ClusterMeta,
     pub(crate) managers: OrdMap<ManagerId, ManagerRecord>,
     pub(crate) nodes: NodeTable,
-    pub(crate) recent: OrdMap<NodeId, Vector<RecentSample>>,
-    pub(crate) fleets: OrdMap<FleetName, Fleet>,
+    pub(crate) recent_samples: OrdMap<NodeId, Vector<SampleSummary>>,
+    pub(crate) fleets: OrdMap<FleetName, FleetRecord>,
     /// By fleet, then by number: a map of all would compare names at every step.
     pub(crate) versions: OrdMap<FleetName, OrdMap<u64, Arc<VersionRecord>>>,
     pub(crate) license: Option<LicenseRecord>,
     pub(crate) tokens: OrdMap<TokenId, TokenRecord>,
     pub(crate) join_tokens: OrdMap<TokenId, JoinTokenRecord>,
     /// Of a group that forms.
-    pub(crate) windows: OrdMap<WindowKey, Arc<NodeWindow>>,
-    pub(crate) events: OrdMap<(u64, u32), Arc<Event>>,
+    pub(crate) legacy_windows: OrdMap<WindowKey, Arc<LegacyNodeWindow>>,
+    pub(crate) events: OrdMap<(u64, u32), Arc<ClusterEvent>>,
     pub(crate) idempotency: OrdMap<Arc<str>, Arc<IdempotencyRecord>>,
     pub(crate) idempotency_age: OrdMap<(Millis, u64), Arc<str>>,
     /// Oldest first.
     pub(crate) lineage: Vector<FormerGroup>,
     pub(crate) backup: BackupStatus,
     pub(crate) clock: ClockRecord,
-    pub(crate) changes: Changes,
-    pub(crate) staged: OrdMap<Uuid, StagedBody>,
-    pub(crate) staged_chunks: OrdMap<(Uuid, u32), Bytes>,
+    pub(crate) changes: TopicChanges,
+    pub(crate) uploads: OrdMap<Uuid, PendingUpload>,
+    pub(crate) upload_chunks: OrdMap<(Uuid, u32), Bytes>,
     pub(crate) secret: SecretRecord,
     pub(crate) certificates: OrdMap<NodeId, NodeCertificate>,
-    pub(crate) license_notes: LicenseNotes,
-    pub(crate) notes: OrdMap<NodeId, NodeNote>,
-    pub(crate) keyring: Keyring,
-    pub(crate) keyring_held: OrdMap<NodeId, u64>,
-    pub(crate) series: Windows,
+    pub(crate) license_tracking: LicenseTracking,
+    pub(crate) gossip_blockages: OrdMap<NodeId, GossipBlockage>,
+    pub(crate) keyring: GossipKeyring,
+    pub(crate) keyring_acks: OrdMap<NodeId, u64>,
+    pub(crate) series: WindowStore,
     /// What `series` takes; follows from it.
     pub(crate) series_bytes: u64,
     pub(crate) series_meta: SeriesMeta,
@@ -117,30 +118,30 @@ pub struct ClusterState {
     pub(crate) drifts: OrdMap<NodeId, FileDrift>,
     /// Oldest first.
     pub(crate) removed_managers: Vector<ManagerId>,
-    pub(crate) moves: OrdMap<NodeId, NodeMove>,
+    pub(crate) address_changes: OrdMap<NodeId, NodeAddressChange>,
     pub(crate) former_nodes: OrdMap<NodeId, FormerNode>,
     /// As operators declared them.
     pub(crate) fleet_gateways: OrdMap<FleetName, GatewayKind>,
     /// Those whose beginning was an event, and whose end was not yet.
-    pub(crate) troubles: OrdSet<Trouble>,
-    pub(crate) policies: OrdMap<FleetName, Policy>,
-    pub(crate) freezes: OrdMap<FleetName, Freeze>,
-    pub(crate) orders: OrdMap<FleetName, Orders>,
+    pub(crate) incidents: OrdSet<ClusterIncident>,
+    pub(crate) policies: OrdMap<FleetName, RolloutPolicy>,
+    pub(crate) freezes: OrdMap<FleetName, RolloutFreeze>,
+    pub(crate) orders: OrdMap<FleetName, FleetOrders>,
     pub(crate) rollouts: OrdMap<(FleetName, u64), Arc<Rollout>>,
-    pub(crate) labels: OrdMap<NodeId, Labels>,
-    pub(crate) files: OrdMap<(FleetName, Digest), StoredFile>,
+    pub(crate) labels: OrdMap<NodeId, NodeLabels>,
+    pub(crate) files: OrdMap<(FleetName, Digest), StoredBundleFile>,
     /// The files that each version names.
     pub(crate) bundles: OrdMap<(FleetName, u64), Vec<Digest>>,
     pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
     pub(crate) version_histories: OrdMap<(FleetName, u64), VersionHistory>,
     pub(crate) revoked_nodes: OrdMap<NodeId, Millis>,
-    pub(crate) fleet_judges: OrdMap<FleetName, crate::FleetJudge>,
-    pub(crate) rollout_judges: OrdMap<(FleetName, u64), Arc<crate::rollout::RolloutJudge>>,
+    pub(crate) fleet_judges: OrdMap<FleetName, crate::FleetJudgeConfig>,
+    pub(crate) rollout_judges: OrdMap<(FleetName, u64), Arc<crate::rollout::RolloutJudgeRecord>>,
 }
 
 /// Facts about the state as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Meta {
+pub struct ClusterMeta {
     /// `None` until the first leader has written its first entry.
     pub group_id: Option<Uuid>,
     /// Highest time stamp believed. Only an operator sets it back.
@@ -158,7 +159,7 @@ pub struct Meta {
 
 /// A named set of nodes that share one configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fleet {
+pub struct FleetRecord {
     pub name: FleetName,
     /// Number of the newest version; 0 before the first.
     pub newest: u64,
@@ -168,22 +169,22 @@ pub struct Fleet {
 
 impl ClusterState {
     /// Applies one entry. A rejected command leaves everything but the time as it was.
-    pub fn apply(&mut self, index: u64, entry: &LogEntry) -> Outcome {
-        let mut tx = Transaction::begin(self, index, entry);
-        let result = tx.run_unasked(&entry.command);
+    pub fn apply(&mut self, index: u64, entry: &LogEntry) -> ApplyOutcome {
+        let mut tx = ApplyTransaction::begin(self, index, entry);
+        let result = tx.run_with_auto_audit(&entry.command);
         tx.finish(result)
     }
 }
 
-impl Transaction<'_> {
-    fn run(&mut self, command: &Command) -> Result<Applied, Rejected> {
+impl ApplyTransaction<'_> {
+    fn run(&mut self, command: &Command) -> Result<CommandOutput, CommandError> {
         if self.state.meta.group_id.is_none() && !matches!(command, Command::Bootstrap { .. }) {
             // A new group's first leader may register managers before its first own command.
             if !matches!(
                 command,
                 Command::RegisterManager(_) | Command::LeaderElected { .. } | Command::Tick
             ) {
-                return Err(Rejected::NotBootstrapped);
+                return Err(CommandError::NotBootstrapped);
             }
         }
         match command {
@@ -192,7 +193,7 @@ impl Transaction<'_> {
                 first_token,
             } => self.apply_bootstrap(*group_id, first_token),
             Command::Tick => self.apply_tick(),
-            Command::CheckState => Ok(Applied::Unchanged),
+            Command::CheckState => Ok(CommandOutput::Unchanged),
             Command::RegisterManager(record) => self.apply_register_manager(record),
             Command::LeaderElected { manager_id, term } => {
                 self.apply_leader_elected(*manager_id, *term)
@@ -217,7 +218,9 @@ impl Transaction<'_> {
                 self.apply_leave_node(*node_id, *hold_seat)
             }
             Command::AcknowledgeVersion { .. } => self.apply_acknowledge_version(command),
-            Command::Publish(publication) => self.apply_publish(publication, &How::default()),
+            Command::Publish(publication) => {
+                self.apply_publish(publication, &RolloutOptions::default())
+            }
             Command::InstallLicense(record) => self.apply_install_license(record),
             Command::RemoveLicense { by } => self.apply_remove_license(by),
             Command::CreateToken(record) => self.apply_create_token(record),
@@ -253,12 +256,12 @@ impl Transaction<'_> {
                 manager_id,
                 ahead_ms,
             } => self.apply_report_clock(*manager_id, *ahead_ms),
-            Command::StageChunk(chunk) => self.apply_stage_chunk(chunk),
-            Command::PublishStaged {
+            Command::UploadChunk(chunk) => self.apply_upload_chunk(chunk),
+            Command::PublishUpload {
                 upload,
                 publication,
-            } => self.apply_publish_staged(*upload, publication, &How::default()),
-            Command::DropStaged { upload } => self.apply_drop_staged(*upload),
+            } => self.apply_publish_upload(*upload, publication, &RolloutOptions::default()),
+            Command::DropUpload { upload } => self.apply_drop_upload(*upload),
             Command::UseSecret { id, by } => self.apply_use_secret(*id, by),
             Command::RecordCertificate {
                 node_id,
@@ -269,7 +272,7 @@ impl Transaction<'_> {
                 license,
                 problem,
             } => self.apply_report_license(*manager_id, *license, problem.as_deref()),
-            Command::Former(never) => match *never {},
+            Command::Reserved(never) => match *never {},
             Command::ReportGossip { node_id, blocked } => {
                 self.apply_report_gossip(*node_id, *blocked)
             }
@@ -285,13 +288,13 @@ impl Transaction<'_> {
             Command::ReportExport {
                 until_ms,
                 late,
-                seen,
-            } => self.apply_report_export(*until_ms, late, *seen),
+                exported_index,
+            } => self.apply_report_export(*until_ms, late, *exported_index),
             Command::SetMetricsAddress { node_id, address } => {
                 self.apply_set_metrics_address(*node_id, address)
             }
             Command::Audited { actor, command } => self.apply_audited(actor, command),
-            Command::RecordAction { .. } => Ok(Applied::Done),
+            Command::RecordAction { .. } => Ok(CommandOutput::Done),
             Command::CreateScopedToken { record, scope } => {
                 self.apply_create_scoped_token(record, scope)
             }
@@ -315,8 +318,8 @@ impl Transaction<'_> {
                 until_ms,
                 hold_seat,
             } => self.apply_return_lease(*node_id, *until_ms, *hold_seat),
-            Command::ReportTrouble { trouble, message } => {
-                self.apply_report_trouble(trouble, message.as_deref())
+            Command::ReportIncident { incident, message } => {
+                self.apply_report_incident(incident, message.as_deref())
             }
             Command::DeclareFleet { name, gateway, by } => {
                 self.apply_declare_fleet(name, *gateway, by)
@@ -324,11 +327,11 @@ impl Transaction<'_> {
             Command::PublishWith {
                 publication,
                 upload,
-                how,
+                options,
                 files,
-            } => self.with_files(&publication.fleet, files.as_ref(), |this| match upload {
-                Some(upload) => this.apply_publish_staged(*upload, publication, how),
-                None => this.apply_publish(publication, how),
+            } => self.publish_with_files(&publication.fleet, files.as_ref(), |this| match upload {
+                Some(upload) => this.apply_publish_upload(*upload, publication, options),
+                None => this.apply_publish(publication, options),
             }),
             Command::StoreFile {
                 fleet,
@@ -345,9 +348,9 @@ impl Transaction<'_> {
             Command::BeginRollout {
                 fleet,
                 gateway,
-                how,
+                options,
                 by,
-            } => self.apply_begin_rollout(fleet, *gateway, how, by),
+            } => self.apply_begin_rollout(fleet, *gateway, options, by),
             Command::SteerRollout {
                 fleet,
                 id,
@@ -386,8 +389,8 @@ impl Transaction<'_> {
             } => self.apply_register_node_with(registration, profile),
             Command::RevokeNode { node_id } => self.apply_revoke_node(*node_id),
             Command::ReportRefusedEnrollment { message } => {
-                self.event(EventKind::EnrollmentRefused, message);
-                Ok(Applied::Done)
+                self.emit(EventKind::EnrollmentRefused, message);
+                Ok(CommandOutput::Done)
             }
         }
     }

@@ -1,8 +1,9 @@
 //! Stores node profiles, and answers which capabilities a node has.
 
-use super::{ClusterState, Transaction};
+use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Applied, Capability, NodeId, NodeProfile, NodeRecord, NodeRegistration, RecordKey, Rejected,
+    CommandError, CommandOutput, NodeCapability, NodeId, NodeProfile, NodeRecord, NodeRegistration,
+    RecordKey,
 };
 
 impl ClusterState {
@@ -23,7 +24,7 @@ impl ClusterState {
     }
 
     /// No profile is stored below its feature level. Then the program's version decides.
-    pub fn has_capability(&self, node: &NodeRecord, capability: Capability) -> bool {
+    pub fn has_capability(&self, node: &NodeRecord, capability: NodeCapability) -> bool {
         match self.node_profile(node.id) {
             Some(profile) => profile.capabilities.contains(capability.name()),
             None => !node.version.starts_with("0.1."),
@@ -32,19 +33,19 @@ impl ClusterState {
 
     /// The names of the node's capabilities that this program knows.
     pub fn capabilities(&self, node: &NodeRecord) -> Vec<String> {
-        let all = Capability::ALL.into_iter();
+        let all = NodeCapability::ALL.into_iter();
         all.filter(|it| self.has_capability(node, *it))
             .map(|it| it.name().to_owned())
             .collect()
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_register_node_with(
         &mut self,
         registration: &NodeRegistration,
         profile: &NodeProfile,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let registered = self.apply_register_node(registration)?;
         self.apply_set_node_profile(registration.node_id, profile)?;
         Ok(registered)
@@ -54,15 +55,15 @@ impl Transaction<'_> {
         &mut self,
         node_id: NodeId,
         profile: &NodeProfile,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         if !self.state.nodes.contains_key(&node_id) {
-            return Err(Rejected::NoSuchNode(node_id));
+            return Err(CommandError::NoSuchNode(node_id));
         }
         if self.state.node_profile(node_id) == Some(profile) {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
         self.state.node_profiles.insert(node_id, profile.clone());
-        self.changed(RecordKey::NodeProfile(node_id));
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::NodeProfile(node_id));
+        Ok(CommandOutput::Done)
     }
 }

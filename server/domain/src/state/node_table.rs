@@ -3,7 +3,7 @@ use std::ops::{Deref, DerefMut};
 use imbl::{OrdMap, OrdSet};
 
 use super::seat_count::SeatCount;
-use crate::{FleetName, Millis, NodeId, NodeRecord, Seat};
+use crate::{FleetName, Millis, NodeId, NodeRecord, SeatStatus};
 
 /// The registered nodes, which of them a fleet has, and how many seats they take: neither what is asked of one fleet nor the
 /// question for a free seat must cost a look at all nodes.
@@ -15,20 +15,20 @@ pub(crate) struct NodeTable {
 }
 
 /// One node, to be changed in place. The end of it counts its seat anew.
-pub(crate) struct NodeMut<'t> {
+pub(crate) struct NodeRecordGuard<'t> {
     node: &'t mut NodeRecord,
     seats: &'t mut SeatCount,
-    before: Seat,
+    seat_before: SeatStatus,
 }
 
-impl NodeMut<'_> {
+impl NodeRecordGuard<'_> {
     /// Ends the change; the node as it is now.
-    pub(crate) fn done(self) -> NodeRecord {
+    pub(crate) fn finish(self) -> NodeRecord {
         self.node.clone()
     }
 }
 
-impl Deref for NodeMut<'_> {
+impl Deref for NodeRecordGuard<'_> {
     type Target = NodeRecord;
 
     fn deref(&self) -> &NodeRecord {
@@ -36,15 +36,16 @@ impl Deref for NodeMut<'_> {
     }
 }
 
-impl DerefMut for NodeMut<'_> {
+impl DerefMut for NodeRecordGuard<'_> {
     fn deref_mut(&mut self) -> &mut NodeRecord {
         self.node
     }
 }
 
-impl Drop for NodeMut<'_> {
+impl Drop for NodeRecordGuard<'_> {
     fn drop(&mut self) {
-        self.seats.replace(Some(self.before), Some(self.node.seat));
+        self.seats
+            .replace(Some(self.seat_before), Some(self.node.seat));
     }
 }
 
@@ -72,11 +73,11 @@ impl NodeTable {
     ) -> impl Iterator<Item = &'s NodeRecord> {
         let ids = self.by_fleet.get(fleet);
         // To find each of many takes longer than to walk past the others.
-        let many = ids.is_some_and(|ids| ids.len() > self.by_id.len() / 4);
-        let walked = many.then(|| self.by_id.values().filter(move |it| it.fleet == *fleet));
-        let found = ids.filter(|_| !many).into_iter().flatten();
-        let found = found.filter_map(|id| self.by_id.get(id));
-        walked.into_iter().flatten().chain(found)
+        let should_scan = ids.is_some_and(|ids| ids.len() > self.by_id.len() / 4);
+        let scanned = should_scan.then(|| self.by_id.values().filter(move |it| it.fleet == *fleet));
+        let looked_up = ids.filter(|_| !should_scan).into_iter().flatten();
+        let looked_up = looked_up.filter_map(|id| self.by_id.get(id));
+        scanned.into_iter().flatten().chain(looked_up)
     }
 
     pub(crate) fn insert(&mut self, node: NodeRecord) {
@@ -84,8 +85,8 @@ impl NodeTable {
         let before = self.by_id.insert(id, node);
         let seat_before = before.as_ref().map(|before| before.seat);
         self.seats.replace(seat_before, Some(seat));
-        if let Some(left) = before.filter(|before| before.fleet != fleet) {
-            self.leave(&left);
+        if let Some(previous) = before.filter(|before| before.fleet != fleet) {
+            self.remove_from_fleet_index(&previous);
         }
         self.by_fleet.entry(fleet).or_default().insert(id);
     }
@@ -93,15 +94,15 @@ impl NodeTable {
     pub(crate) fn remove(&mut self, id: &NodeId) {
         if let Some(node) = self.by_id.remove(id) {
             self.seats.replace(Some(node.seat), None);
-            self.leave(&node);
+            self.remove_from_fleet_index(&node);
         }
     }
 
     /// To change a node in place. Its fleet changes by [`Self::insert`] only.
-    pub(crate) fn get_mut(&mut self, id: &NodeId) -> Option<NodeMut<'_>> {
+    pub(crate) fn get_mut(&mut self, id: &NodeId) -> Option<NodeRecordGuard<'_>> {
         let node = self.by_id.get_mut(id)?;
-        Some(NodeMut {
-            before: node.seat,
+        Some(NodeRecordGuard {
+            seat_before: node.seat,
             node,
             seats: &mut self.seats,
         })
@@ -112,7 +113,7 @@ impl NodeTable {
         self.seats.taken(now)
     }
 
-    fn leave(&mut self, node: &NodeRecord) {
+    fn remove_from_fleet_index(&mut self, node: &NodeRecord) {
         if let Some(nodes) = self.by_fleet.get_mut(&node.fleet) {
             nodes.remove(&node.id);
             if nodes.is_empty() {
@@ -127,7 +128,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::{GatewayKind, NodeState, Seat};
+    use crate::{GatewayKind, NodeState, SeatStatus};
 
     fn in_fleet(table: &NodeTable, fleet: &str) -> Vec<u128> {
         let fleet = fleet.parse().expect("a name");
@@ -148,7 +149,7 @@ mod tests {
             state: NodeState::Active,
             state_since_ms: 0,
             joined_ms: 0,
-            seat: Seat::Held,
+            seat: SeatStatus::Held,
             lease_until_ms: 0,
             applied: None,
             refusal: None,

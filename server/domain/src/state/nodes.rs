@@ -2,29 +2,29 @@
 
 use imbl::Vector;
 
-use super::{Transaction, node_table::NodeMut};
+use super::{ApplyTransaction, node_table::NodeRecordGuard};
 use crate::{
-    Applied, Digest, EventKind, FleetName, JoinRole, Millis, NodeId, NodeNote, NodeRecord,
-    NodeRegistration, NodeState, RecordKey, Rejected, Seat, TokenId,
+    CommandError, CommandOutput, Digest, EventKind, FleetName, GossipBlockage, JoinRole, Millis,
+    NodeId, NodeRecord, NodeRegistration, NodeState, RecordKey, SeatStatus, TokenId,
 };
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_enroll_node(
         &mut self,
         token_id: TokenId,
         secret_sha256: &Digest,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let fleet = self.spend_join_token(token_id, secret_sha256, JoinRole::Node)?;
-        Ok(Applied::Enrolled { fleet })
+        Ok(CommandOutput::Enrolled { fleet })
     }
 
     pub(super) fn apply_enroll_manager(
         &mut self,
         token_id: TokenId,
         secret_sha256: &Digest,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         self.spend_join_token(token_id, secret_sha256, JoinRole::Manager)?;
-        Ok(Applied::Done)
+        Ok(CommandOutput::Done)
     }
 
     /// Takes one use off a token that is valid for the role. The fleet that it names.
@@ -33,57 +33,57 @@ impl Transaction<'_> {
         token_id: TokenId,
         secret_sha256: &Digest,
         role: JoinRole,
-    ) -> Result<FleetName, Rejected> {
+    ) -> Result<FleetName, CommandError> {
         let now = self.now;
         let token = self
             .state
             .join_tokens
             .get_mut(&token_id)
             .filter(|token| token.secret_sha256 == *secret_sha256)
-            .ok_or(Rejected::JoinTokenUnknown)?;
+            .ok_or(CommandError::JoinTokenUnknown)?;
         if token.role != role {
-            return Err(Rejected::JoinTokenForOther(token.role));
+            return Err(CommandError::JoinTokenWrongRole(token.role));
         }
         if now >= token.expires_ms {
-            return Err(Rejected::JoinTokenExpired);
+            return Err(CommandError::JoinTokenExpired);
         }
         if token.uses >= token.max_uses {
-            return Err(Rejected::JoinTokenUsedUp {
+            return Err(CommandError::JoinTokenUsedUp {
                 max_uses: token.max_uses,
             });
         }
         token.uses += 1;
         let fleet = token.fleet.clone();
-        self.changed(RecordKey::JoinToken(token_id));
+        self.mark_changed(RecordKey::JoinToken(token_id));
         Ok(fleet)
     }
 
     pub(super) fn apply_register_node(
         &mut self,
-        asked: &NodeRegistration,
-    ) -> Result<Applied, Rejected> {
-        if !self.state.fleets.contains_key(&asked.fleet) {
-            return Err(Rejected::NoSuchFleet(asked.fleet.clone()));
+        registration: &NodeRegistration,
+    ) -> Result<CommandOutput, CommandError> {
+        if !self.state.fleets.contains_key(&registration.fleet) {
+            return Err(CommandError::NoSuchFleet(registration.fleet.clone()));
         }
-        let before = self.state.nodes.get(&asked.node_id).cloned();
+        let before = self.state.nodes.get(&registration.node_id).cloned();
         if let Some(node) = &before {
             let running = matches!(node.state, NodeState::Active | NodeState::Unreachable);
-            if running && node.store_id != asked.store_id {
-                return Err(Rejected::NodeIdInUse(node.id));
+            if running && node.store_id != registration.store_id {
+                return Err(CommandError::NodeIdInUse(node.id));
             }
         }
-        self.take_seat(before.as_ref())?;
-        let mut node = registered(asked, before.as_ref(), self.now);
-        self.tell_lease_apart(before.as_ref(), &mut node);
+        self.ensure_seat_available(before.as_ref())?;
+        let mut node = build_node_record(registration, before.as_ref(), self.now);
+        self.make_lease_unique(before.as_ref(), &mut node);
         let lease_until_ms = node.lease_until_ms;
-        let fresh = self.tell_registration(before.as_ref(), &node);
+        let fresh = self.report_registration(before.as_ref(), &node);
         if let Some(before) = &before {
-            self.tell_move(before, &node);
+            self.record_address_change(before, &node);
         }
         self.state.nodes.insert(node);
-        self.changed(RecordKey::Node(asked.node_id));
-        self.forget_former_node(asked.node_id);
-        Ok(Applied::Registered {
+        self.mark_changed(RecordKey::Node(registration.node_id));
+        self.remove_former_node(registration.node_id);
+        Ok(CommandOutput::Registered {
             fresh,
             lease_until_ms,
             epoch: self.state.meta.epoch,
@@ -91,15 +91,15 @@ impl Transaction<'_> {
     }
 
     /// A node that has its seat keeps it; any other needs a free one.
-    fn take_seat(&self, before: Option<&NodeRecord>) -> Result<(), Rejected> {
-        let held = self.state.decision_time(self.now);
-        if before.is_some_and(|node| node.seat.is_taken(held)) {
+    fn ensure_seat_available(&self, before: Option<&NodeRecord>) -> Result<(), CommandError> {
+        let decision_time = self.state.decision_time(self.now);
+        if before.is_some_and(|node| node.seat.is_taken(decision_time)) {
             return Ok(());
         }
         let seats_used = self.state.seats_used(self.now);
         let max_nodes = self.state.license_status(self.now).limits.max_nodes;
         if seats_used >= max_nodes {
-            return Err(Rejected::NoSeat {
+            return Err(CommandError::NoSeat {
                 max_nodes,
                 seats_used,
             });
@@ -107,23 +107,26 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    fn tell_registration(&mut self, before: Option<&NodeRecord>, node: &NodeRecord) -> bool {
+    fn report_registration(&mut self, before: Option<&NodeRecord>, node: &NodeRecord) -> bool {
         let name = &node.name;
-        let free = before.map_or("", |before| self.was_free(before));
+        let suffix = before.map_or("", |before| self.free_version_suffix(before));
         match before.map(|node| node.state) {
             None => {
-                self.event(EventKind::NodeJoined, format!("{name} joined"))
+                self.emit(EventKind::NodeJoined, format!("{name} joined"))
                     .node(node);
                 true
             }
             Some(NodeState::Active) => false,
             Some(NodeState::Unreachable) => {
-                self.event(EventKind::NodeActive, format!("{name} answers again{free}"))
-                    .node(node);
+                self.emit(
+                    EventKind::NodeActive,
+                    format!("{name} answers again{suffix}"),
+                )
+                .node(node);
                 false
             }
             Some(NodeState::Down | NodeState::Removed) => {
-                self.event(EventKind::NodeActive, format!("{name} is back{free}"))
+                self.emit(EventKind::NodeActive, format!("{name} is back{suffix}"))
                     .node(node);
                 true
             }
@@ -134,16 +137,16 @@ impl Transaction<'_> {
         &mut self,
         node_id: NodeId,
         until_ms: Millis,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let epoch = self.state.meta.epoch;
-        let seated = self.state.nodes.get(&node_id);
-        if seated.is_some_and(|node| node.seat != Seat::Held) {
-            return Err(Rejected::NotSeated(node_id));
+        let existing = self.state.nodes.get(&node_id);
+        if existing.is_some_and(|node| node.seat != SeatStatus::Held) {
+            return Err(CommandError::NotSeated(node_id));
         }
         let mut node = self.node_mut(node_id)?;
         node.lease_until_ms = node.lease_until_ms.max(until_ms);
         let lease_until_ms = node.lease_until_ms;
-        Ok(Applied::Registered {
+        Ok(CommandOutput::Registered {
             fresh: false,
             lease_until_ms,
             epoch,
@@ -156,14 +159,14 @@ impl Transaction<'_> {
         (from, from_since_ms): (NodeState, Millis),
         to: NodeState,
         reason: &str,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let now = self.now;
         if to == NodeState::Removed && self.state.clock.hold.is_some() {
-            return Err(Rejected::ClockHeld);
+            return Err(CommandError::ClockHeld);
         }
         let mut node = self.node_mut(node_id)?;
         if node.state != from || node.state_since_ms != from_since_ms {
-            return Err(Rejected::NodeMovedOn {
+            return Err(CommandError::NodeStateChanged {
                 expected: from,
                 is: node.state,
             });
@@ -171,87 +174,91 @@ impl Transaction<'_> {
         node.state = to;
         node.state_since_ms = now;
         if matches!(to, NodeState::Down | NodeState::Removed) {
-            node.seat = Seat::Free;
+            node.seat = SeatStatus::Free;
         }
-        let node = node.done();
+        let node = node.finish();
         if to == NodeState::Removed {
-            self.forget_operation(node_id);
-            self.remember_node(&node, reason);
+            self.clear_node_operations(node_id);
+            self.record_former_node(&node, reason);
         }
-        let (kind, word) = match to {
+        let (kind, state_name) = match to {
             NodeState::Active => (EventKind::NodeActive, "active"),
             NodeState::Unreachable => (EventKind::NodeUnreachable, "unreachable"),
             NodeState::Down => (EventKind::NodeDown, "down"),
             NodeState::Removed => (EventKind::NodeRemoved, "removed"),
         };
-        self.event(kind, format!("{} {word}: {reason}", node.name))
+        self.emit(kind, format!("{} {state_name}: {reason}", node.name))
             .node(&node);
-        Ok(Applied::Done)
+        Ok(CommandOutput::Done)
     }
 
     pub(super) fn apply_report_gossip(
         &mut self,
         node_id: NodeId,
         blocked: bool,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let node = self.state.nodes.get(&node_id).cloned();
-        let node = node.ok_or(Rejected::NoSuchNode(node_id))?;
-        if self.state.notes.contains_key(&node_id) == blocked {
-            return Ok(Applied::Unchanged);
+        let node = node.ok_or(CommandError::NoSuchNode(node_id))?;
+        if self.state.gossip_blockages.contains_key(&node_id) == blocked {
+            return Ok(CommandOutput::Unchanged);
         }
-        self.changed(RecordKey::NodeNote(node_id));
+        self.mark_changed(RecordKey::NodeNote(node_id));
         let name = &node.name;
         if blocked {
-            let note = NodeNote {
+            let blockage = GossipBlockage {
                 gossip_blocked_since_ms: self.now,
             };
-            self.state.notes.insert(node_id, note);
+            self.state.gossip_blockages.insert(node_id, blockage);
             let text = format!(
                 "gossip does not reach {name}, which has a session: is UDP blocked between it and the others?"
             );
-            self.event(EventKind::GossipBlocked, text).node(&node);
-            return Ok(Applied::Done);
+            self.emit(EventKind::GossipBlocked, text).node(&node);
+            return Ok(CommandOutput::Done);
         }
-        self.state.notes.remove(&node_id);
+        self.state.gossip_blockages.remove(&node_id);
         // Of one that is silent as a whole there is more to say than this.
         if node.state == NodeState::Active {
             let text = format!("gossip reaches {name} again");
-            self.event(EventKind::GossipOpen, text).node(&node);
+            self.emit(EventKind::GossipOpen, text).node(&node);
         }
-        Ok(Applied::Done)
+        Ok(CommandOutput::Done)
     }
 
-    pub(super) fn node_mut(&mut self, id: NodeId) -> Result<NodeMut<'_>, Rejected> {
+    pub(super) fn node_mut(&mut self, id: NodeId) -> Result<NodeRecordGuard<'_>, CommandError> {
         if !self.state.nodes.contains_key(&id) {
-            return Err(Rejected::NoSuchNode(id));
+            return Err(CommandError::NoSuchNode(id));
         }
-        self.changed(RecordKey::Node(id));
+        self.mark_changed(RecordKey::Node(id));
         self.state
             .nodes
             .get_mut(&id)
-            .ok_or(Rejected::NoSuchNode(id))
+            .ok_or(CommandError::NoSuchNode(id))
     }
 }
 
-fn registered(asked: &NodeRegistration, before: Option<&NodeRecord>, now: Millis) -> NodeRecord {
-    let stayed = before.filter(|node| node.state == NodeState::Active);
+fn build_node_record(
+    registration: &NodeRegistration,
+    before: Option<&NodeRecord>,
+    now: Millis,
+) -> NodeRecord {
+    let still_active = before.filter(|node| node.state == NodeState::Active);
     NodeRecord {
-        id: asked.node_id,
-        store_id: asked.store_id,
-        fleet: asked.fleet.clone(),
-        name: asked.name.clone(),
-        gateway_address: asked.gateway_address.clone(),
-        gossip_address: asked.gossip_address.clone(),
-        gateway: asked.gateway,
-        gateway_version: asked.gateway_version.clone(),
-        version: asked.version.clone(),
+        id: registration.node_id,
+        store_id: registration.store_id,
+        fleet: registration.fleet.clone(),
+        name: registration.name.clone(),
+        gateway_address: registration.gateway_address.clone(),
+        gossip_address: registration.gossip_address.clone(),
+        gateway: registration.gateway,
+        gateway_version: registration.gateway_version.clone(),
+        version: registration.version.clone(),
         state: NodeState::Active,
-        state_since_ms: stayed.map_or(now, |node| node.state_since_ms),
+        state_since_ms: still_active.map_or(now, |node| node.state_since_ms),
         joined_ms: before.map_or(now, |node| node.joined_ms),
-        seat: Seat::Held,
+        seat: SeatStatus::Held,
         lease_until_ms: before
             .map_or(0, |node| node.lease_until_ms)
-            .max(asked.lease_until_ms),
+            .max(registration.lease_until_ms),
         applied: before.and_then(|node| node.applied.clone()),
         refusal: before.and_then(|node| node.refusal.clone()),
         streams: before.map_or_else(Vector::new, |node| node.streams.clone()),

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{ClusterState, Transaction};
-use crate::rollout::Orders;
+use super::{ApplyTransaction, ClusterState};
+use crate::rollout::FleetOrders;
 use crate::{
-    Change, FleetName, MEMBERSHIP_LEVEL, Member, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout,
-    VersionStatus,
+    BatchMember, FleetName, MEMBERSHIP_LEVEL, NodeId, NodeOrder, NodeRecord, RecordKey, Rollout,
+    RolloutChange, VersionStatus,
 };
 
 impl ClusterState {
@@ -34,25 +34,25 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// Changes a fleet's orders, which from here on do not follow its newest version by themselves. `change` gets a fresh generation.
     pub(super) fn change_orders(
         &mut self,
         fleet: &FleetName,
-        change: impl FnOnce(&mut Orders, u64),
+        change: impl FnOnce(&mut FleetOrders, u64),
     ) -> u64 {
         let base = self.state.base_order(fleet);
         self.state.meta.generation += 1;
         let generation = self.state.meta.generation;
         let orders = self.state.orders.entry(fleet.clone());
         let nodes = Default::default();
-        change(orders.or_insert(Orders { base, nodes }), generation);
-        self.changed(RecordKey::Orders(fleet.clone()));
+        change(orders.or_insert(FleetOrders { base, nodes }), generation);
+        self.mark_changed(RecordKey::Orders(fleet.clone()));
         generation
     }
 
     /// For a node whose record goes. Should it come back, the fleet's order must be newer than the one that it had.
-    pub(super) fn forget_own_order(&mut self, node: &NodeRecord) {
+    pub(super) fn remove_own_order(&mut self, node: &NodeRecord) {
         let Some(own) = self.state.own_order(node) else {
             return;
         };
@@ -87,9 +87,9 @@ impl Transaction<'_> {
             let order = NodeOrder {
                 version: rollout.version,
                 generation,
-                restart: rollout.change == Change::Restart,
+                restart: rollout.change == RolloutChange::Restart,
                 gateway: match rollout.change {
-                    Change::Gateway(kind) => Some(kind),
+                    RolloutChange::Gateway(kind) => Some(kind),
                     _ => orders.base.gateway,
                 },
             };
@@ -98,11 +98,15 @@ impl Transaction<'_> {
     }
 
     /// Returns the nodes that `is_meant` names to what they had before the rollout.
-    pub(super) fn order_back(&mut self, rollout: &Rollout, is_meant: impl Fn(&Member) -> bool) {
+    pub(super) fn order_rollback(
+        &mut self,
+        rollout: &Rollout,
+        is_selected: impl Fn(&BatchMember) -> bool,
+    ) {
         let members = rollout.batches.iter().flat_map(|it| &it.members);
-        let touched = members.filter(|it| (it.ordered.is_some() || it.carried) && is_meant(it));
-        let touched: Vec<_> = touched.map(|it| it.id).collect();
-        if touched.is_empty() {
+        let affected = members.filter(|it| (it.ordered.is_some() || it.carried) && is_selected(it));
+        let affected: Vec<_> = affected.map(|it| it.id).collect();
+        if affected.is_empty() {
             return;
         }
         self.change_orders(&rollout.fleet, |orders, generation| {
@@ -111,45 +115,45 @@ impl Transaction<'_> {
                 generation,
                 restart: false,
                 gateway: match rollout.change {
-                    Change::Gateway(kind) => Some(kind.other()),
+                    RolloutChange::Gateway(kind) => Some(kind.other()),
                     _ => orders.base.gateway,
                 },
             };
-            orders.nodes.extend(touched.iter().map(|id| (*id, order)));
+            orders.nodes.extend(affected.iter().map(|id| (*id, order)));
         });
     }
 
     /// Makes the rollout's change, or what was before it, that of the whole fleet. Nodes that have it keep their order, so they are
     /// not asked again.
-    pub(super) fn order_fleet(&mut self, rollout: &Rollout, is_back: bool) {
+    pub(super) fn order_fleet(&mut self, rollout: &Rollout, is_rollback: bool) {
         let fleet = &rollout.fleet;
         let gateway = match rollout.change {
-            Change::Gateway(kind) => Some(if is_back { kind.other() } else { kind }),
+            RolloutChange::Gateway(kind) => Some(if is_rollback { kind.other() } else { kind }),
             _ => None,
         };
         if let Some(gateway) = gateway {
             self.state.fleet_gateways.insert(fleet.clone(), gateway);
-            self.changed(RecordKey::FleetGateway(fleet.clone()));
+            self.mark_changed(RecordKey::FleetGateway(fleet.clone()));
         }
-        if rollout.change == Change::Version {
-            let status = if is_back {
+        if rollout.change == RolloutChange::Version {
+            let status = if is_rollback {
                 VersionStatus::RolledBack
             } else {
                 VersionStatus::Served
             };
             self.set_version_status(fleet, rollout.version, status);
         }
-        let known = self.state.nodes.clone();
+        let registered = self.state.nodes.clone();
         // Nodes that missed a restart, such as unreachable ones, would keep their old secrets. They get it with the fleet's order.
-        let is_restart = rollout.change == Change::Restart
-            && !is_back
+        let is_restart = rollout.change == RolloutChange::Restart
+            && !is_rollback
             && self.state.meta.feature_level >= MEMBERSHIP_LEVEL;
         let ordered = rollout.batches.iter().flat_map(|it| &it.members);
         let ordered = ordered.filter(|it| it.ordered.is_some());
         let ordered: BTreeSet<_> = ordered.map(|it| it.id).collect();
         self.change_orders(fleet, |orders, generation| {
             let base = &mut orders.base;
-            let version = if is_back {
+            let version = if is_rollback {
                 rollout.from
             } else {
                 rollout.version
@@ -159,12 +163,12 @@ impl Transaction<'_> {
             base.generation = generation;
             base.gateway = gateway.or(base.gateway);
             let own = std::mem::take(&mut orders.nodes).into_iter();
-            let same = own.filter(|(id, order)| {
+            let matching = own.filter(|(id, order)| {
                 (order.version, order.gateway) == (base.version, base.gateway)
-                    && known.contains_key(id)
+                    && registered.contains_key(id)
                     && (!is_restart || ordered.contains(id))
             });
-            orders.nodes = same.collect();
+            orders.nodes = matching.collect();
         });
     }
 }

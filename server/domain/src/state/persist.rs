@@ -6,8 +6,8 @@ use super::ClusterState;
 use crate::record::{decode, encode};
 use crate::series::WINDOW_OVERHEAD_BYTES;
 use crate::{
-    AuditAnchor, BackupStatus, Keyring, LicenseNotes, Packed, RecordError, RecordKey, SecretRecord,
-    SeriesKey, SeriesMeta, WindowKey,
+    AuditAnchor, BackupStatus, GossipKeyring, LicenseTracking, PackedWindow, RecordDecodeError,
+    RecordKey, SecretRecord, SeriesKey, SeriesMeta, WindowKey,
 };
 
 impl ClusterState {
@@ -17,7 +17,7 @@ impl ClusterState {
             RecordKey::Meta => Some(encode(&self.meta)),
             RecordKey::Manager(id) => self.managers.get(id).map(encode),
             RecordKey::Node(id) => self.nodes.get(id).map(encode),
-            RecordKey::Recent(id) => self.recent.get(id).map(encode),
+            RecordKey::Recent(id) => self.recent_samples.get(id).map(encode),
             RecordKey::Fleet(name) => self.fleets.get(name).map(encode),
             RecordKey::Version(fleet, number) => self
                 .version(fleet, *number)
@@ -25,7 +25,10 @@ impl ClusterState {
             RecordKey::License => self.license.as_ref().map(encode),
             RecordKey::Token(id) => self.tokens.get(id).map(encode),
             RecordKey::JoinToken(id) => self.join_tokens.get(id).map(encode),
-            RecordKey::Window(key) => self.windows.get(key).map(|window| encode(window.as_ref())),
+            RecordKey::Window(key) => self
+                .legacy_windows
+                .get(key)
+                .map(|window| encode(window.as_ref())),
             RecordKey::Event(index, position) => {
                 let event = self.events.get(&(*index, *position));
                 event.map(|event| encode(event.as_ref()))
@@ -43,23 +46,22 @@ impl ClusterState {
             }
             RecordKey::Clock => Some(encode(&self.clock)),
             RecordKey::Changes => Some(encode(&self.changes)),
-            RecordKey::StagedBody(upload) => self.staged.get(upload).map(encode),
+            RecordKey::StagedBody(upload) => self.uploads.get(upload).map(encode),
             RecordKey::StagedChunk(upload, part) => {
-                self.staged_chunks.get(&(*upload, *part)).map(encode)
+                self.upload_chunks.get(&(*upload, *part)).map(encode)
             }
             // Of what nothing was said there is no record.
             RecordKey::Secret => {
                 (self.secret != SecretRecord::default()).then(|| encode(&self.secret))
             }
             RecordKey::Certificate(id) => self.certificates.get(id).map(encode),
-            RecordKey::LicenseNotes => {
-                (self.license_notes != LicenseNotes::default()).then(|| encode(&self.license_notes))
-            }
-            RecordKey::NodeNote(id) => self.notes.get(id).map(encode),
+            RecordKey::LicenseNotes => (self.license_tracking != LicenseTracking::default())
+                .then(|| encode(&self.license_tracking)),
+            RecordKey::NodeNote(id) => self.gossip_blockages.get(id).map(encode),
             RecordKey::Keyring => {
-                (self.keyring != Keyring::default()).then(|| encode(&self.keyring))
+                (self.keyring != GossipKeyring::default()).then(|| encode(&self.keyring))
             }
-            RecordKey::KeyringHeld(id) => self.keyring_held.get(id).map(encode),
+            RecordKey::KeyringHeld(id) => self.keyring_acks.get(id).map(encode),
             RecordKey::Series(key) => self.series.get(key).map(|it| encode(&it.0)),
             RecordKey::MetricsAddress(id) => self.metrics_addresses.get(id).map(encode),
             RecordKey::SeriesMeta => {
@@ -75,10 +77,10 @@ impl ClusterState {
             RecordKey::RemovedManagers => {
                 (!self.removed_managers.is_empty()).then(|| encode(&self.removed_managers))
             }
-            RecordKey::NodeMove(id) => self.moves.get(id).map(encode),
+            RecordKey::NodeMove(id) => self.address_changes.get(id).map(encode),
             RecordKey::FormerNode(id) => self.former_nodes.get(id).map(encode),
             RecordKey::FleetGateway(name) => self.fleet_gateways.get(name).map(encode),
-            RecordKey::Troubles => (!self.troubles.is_empty()).then(|| encode(&self.troubles)),
+            RecordKey::Troubles => (!self.incidents.is_empty()).then(|| encode(&self.incidents)),
             RecordKey::Policy(fleet) => self.policies.get(fleet).map(encode),
             RecordKey::Freeze(fleet) => self.freezes.get(fleet).map(encode),
             RecordKey::Orders(fleet) => self.orders.get(fleet).map(encode),
@@ -104,7 +106,7 @@ impl ClusterState {
         std::iter::once(RecordKey::Meta)
             .chain(self.managers.keys().copied().map(RecordKey::Manager))
             .chain(self.nodes.keys().copied().map(RecordKey::Node))
-            .chain(self.recent.keys().copied().map(RecordKey::Recent))
+            .chain(self.recent_samples.keys().copied().map(RecordKey::Recent))
             .chain(self.fleets.keys().cloned().map(RecordKey::Fleet))
             .chain(self.versions.iter().flat_map(|(fleet, versions)| {
                 let numbers = versions.keys().copied();
@@ -113,7 +115,7 @@ impl ClusterState {
             .chain(self.license.iter().map(|_| RecordKey::License))
             .chain(self.tokens.keys().copied().map(RecordKey::Token))
             .chain(self.join_tokens.keys().copied().map(RecordKey::JoinToken))
-            .chain(self.windows.keys().map(window))
+            .chain(self.legacy_windows.keys().map(window))
             .chain(self.events.keys().map(|(i, p)| RecordKey::Event(*i, *p)))
             .chain(
                 self.idempotency
@@ -131,9 +133,9 @@ impl ClusterState {
                 RecordKey::Clock,
                 RecordKey::Changes,
             ])
-            .chain(self.staged.keys().copied().map(RecordKey::StagedBody))
+            .chain(self.uploads.keys().copied().map(RecordKey::StagedBody))
             .chain(
-                self.staged_chunks
+                self.upload_chunks
                     .keys()
                     .map(|(upload, part)| RecordKey::StagedChunk(*upload, *part)),
             )
@@ -145,10 +147,15 @@ impl ClusterState {
                     .map(RecordKey::Certificate),
             )
             .chain([RecordKey::LicenseNotes])
-            .chain(self.notes.keys().copied().map(RecordKey::NodeNote))
+            .chain(
+                self.gossip_blockages
+                    .keys()
+                    .copied()
+                    .map(RecordKey::NodeNote),
+            )
             .chain([RecordKey::Keyring])
             .chain(
-                self.keyring_held
+                self.keyring_acks
                     .keys()
                     .copied()
                     .map(RecordKey::KeyringHeld),
@@ -167,7 +174,12 @@ impl ClusterState {
             .chain(self.drains.keys().copied().map(RecordKey::Drain))
             .chain(self.drifts.keys().copied().map(RecordKey::Drift))
             .chain([RecordKey::RemovedManagers])
-            .chain(self.moves.keys().copied().map(RecordKey::NodeMove))
+            .chain(
+                self.address_changes
+                    .keys()
+                    .copied()
+                    .map(RecordKey::NodeMove),
+            )
             .chain(self.former_nodes.keys().copied().map(RecordKey::FormerNode))
             .chain(
                 self.fleet_gateways
@@ -216,16 +228,16 @@ impl ClusterState {
     /// The state that these records hold, in whatever order they come; each of them once.
     pub fn from_records(
         records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
-    ) -> Result<Self, RecordError> {
-        Self::default().replaced_by(records)
+    ) -> Result<Self, RecordDecodeError> {
+        Self::default().rebuild_from_records(records)
     }
 
-    pub(super) fn add_series(&mut self, key: SeriesKey, window: Packed) {
+    pub(super) fn add_series(&mut self, key: SeriesKey, window: PackedWindow) {
         self.series_bytes += window.len() + WINDOW_OVERHEAD_BYTES;
         self.series.load(key, window);
     }
 
-    pub(super) fn load(&mut self, key: RecordKey, value: &[u8]) -> Result<(), RecordError> {
+    pub(super) fn load(&mut self, key: RecordKey, value: &[u8]) -> Result<(), RecordDecodeError> {
         match &key {
             RecordKey::Meta => self.meta = decode(&key, value)?,
             RecordKey::Manager(id) => {
@@ -233,7 +245,7 @@ impl ClusterState {
             }
             RecordKey::Node(_) => self.nodes.insert(decode(&key, value)?),
             RecordKey::Recent(id) => {
-                self.recent.insert(*id, decode(&key, value)?);
+                self.recent_samples.insert(*id, decode(&key, value)?);
             }
             RecordKey::Fleet(name) => {
                 self.fleets.insert(name.clone(), decode(&key, value)?);
@@ -251,7 +263,7 @@ impl ClusterState {
             }
             RecordKey::Window(window) => {
                 let value = Arc::new(decode(&key, value)?);
-                self.windows.insert(window.clone(), value);
+                self.legacy_windows.insert(window.clone(), value);
             }
             RecordKey::Event(index, position) => {
                 let event = Arc::new(decode(&key, value)?);
@@ -270,26 +282,26 @@ impl ClusterState {
             RecordKey::Clock => self.clock = decode(&key, value)?,
             RecordKey::Changes => self.changes = decode(&key, value)?,
             RecordKey::StagedBody(upload) => {
-                self.staged.insert(*upload, decode(&key, value)?);
+                self.uploads.insert(*upload, decode(&key, value)?);
             }
             RecordKey::StagedChunk(upload, part) => {
-                self.staged_chunks
+                self.upload_chunks
                     .insert((*upload, *part), decode(&key, value)?);
             }
             RecordKey::Secret => self.secret = decode(&key, value)?,
             RecordKey::Certificate(id) => {
                 self.certificates.insert(*id, decode(&key, value)?);
             }
-            RecordKey::LicenseNotes => self.license_notes = decode(&key, value)?,
+            RecordKey::LicenseNotes => self.license_tracking = decode(&key, value)?,
             RecordKey::NodeNote(id) => {
-                self.notes.insert(*id, decode(&key, value)?);
+                self.gossip_blockages.insert(*id, decode(&key, value)?);
             }
             RecordKey::Keyring => self.keyring = decode(&key, value)?,
             RecordKey::KeyringHeld(id) => {
-                self.keyring_held.insert(*id, decode(&key, value)?);
+                self.keyring_acks.insert(*id, decode(&key, value)?);
             }
             RecordKey::Series(series) => {
-                self.add_series(series.clone(), Packed(decode(&key, value)?));
+                self.add_series(series.clone(), PackedWindow(decode(&key, value)?));
             }
             RecordKey::SeriesMeta => self.series_meta = decode(&key, value)?,
             RecordKey::MetricsAddress(id) => {
@@ -310,12 +322,12 @@ impl ClusterState {
             }
             RecordKey::RemovedManagers => self.removed_managers = decode(&key, value)?,
             RecordKey::NodeMove(id) => {
-                self.moves.insert(*id, decode(&key, value)?);
+                self.address_changes.insert(*id, decode(&key, value)?);
             }
             RecordKey::FormerNode(id) => {
                 self.former_nodes.insert(*id, decode(&key, value)?);
             }
-            RecordKey::Troubles => self.troubles = decode(&key, value)?,
+            RecordKey::Troubles => self.incidents = decode(&key, value)?,
             RecordKey::Policy(fleet) => {
                 self.policies.insert(fleet.clone(), decode(&key, value)?);
             }

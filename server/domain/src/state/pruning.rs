@@ -6,10 +6,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use imbl::OrdMap;
 
-use super::{ClusterState, Transaction};
+use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Applied, Command, EventKind, FleetName, NodeState, RecordKey, Rejected, VersionRecord,
-    VersionStatus,
+    Command, CommandError, CommandOutput, EventKind, FleetName, NodeState, RecordKey,
+    VersionRecord, VersionStatus,
 };
 
 /// Documents that a fleet keeps where nothing else is said.
@@ -21,11 +21,11 @@ pub const MAX_VERSION_RECORDS: u64 = 10_000;
 /// Below it versions are counted whatever they hold, and all managers must drop the same.
 const DISTINCT_LEVEL: u32 = 11;
 /// At most so many are dropped by one entry.
-const AT_ONCE: usize = 256;
+const MAX_PRUNED_PER_ENTRY: usize = 256;
 
 /// What has to go of one fleet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Prunable {
+struct PrunableVersions {
     documents: Vec<u64>,
     records: Vec<u64>,
 }
@@ -39,26 +39,26 @@ impl ClusterState {
             let prunable = self.prunable(&fleet.name, keep);
             prunable.documents.len() as u64 > slack || prunable.records.len() as u64 > slack
         });
-        let command = |fleet: &super::Fleet| Command::PruneVersions {
+        let command = |fleet: &super::FleetRecord| Command::PruneVersions {
             fleet: fleet.name.clone(),
             keep,
         };
         fleets.map(command).collect()
     }
 
-    fn prunable(&self, fleet: &FleetName, keep: u32) -> Prunable {
+    fn prunable(&self, fleet: &FleetName, keep: u32) -> PrunableVersions {
         let keep = u64::from(keep.max(MIN_KEEP_VERSIONS));
         let newest = self.fleets.get(fleet).map_or(0, |fleet| fleet.newest);
         let Some(versions) = self.versions.get(fleet).filter(|_| newest > keep) else {
-            return Prunable::default();
+            return PrunableVersions::default();
         };
-        let mut needed = self.needed(fleet);
-        needed.extend(self.distinct(versions, keep));
-        let old = |(number, _): &(&u64, &Arc<VersionRecord>)| {
+        let mut needed = self.needed_versions(fleet);
+        needed.extend(self.newest_distinct(versions, keep));
+        let is_prunable = |(number, _): &(&u64, &Arc<VersionRecord>)| {
             **number + keep <= newest && !needed.contains(*number)
         };
-        let mut prunable = Prunable::default();
-        for (number, version) in versions.range(..=newest - keep).filter(old) {
+        let mut prunable = PrunableVersions::default();
+        for (number, version) in versions.range(..=newest - keep).filter(is_prunable) {
             if version.has_document() {
                 prunable.documents.push(*number);
             }
@@ -70,27 +70,27 @@ impl ClusterState {
     }
 
     /// The newest versions of as many different documents: who publishes one again and again has the others to go back to.
-    fn distinct(&self, versions: &OrdMap<u64, Arc<VersionRecord>>, keep: u64) -> Vec<u64> {
+    fn newest_distinct(&self, versions: &OrdMap<u64, Arc<VersionRecord>>, keep: u64) -> Vec<u64> {
         if self.meta.feature_level < DISTINCT_LEVEL {
             return Vec::new();
         }
         let mut seen = BTreeSet::new();
         let newest = versions.values().rev().filter(|it| it.has_document());
-        let distinct = newest.filter(|version| seen.insert(version.digest));
-        let distinct = distinct.take(usize::try_from(keep).unwrap_or(usize::MAX));
-        distinct.map(|version| version.number).collect()
+        let newest_distinct = newest.filter(|version| seen.insert(version.digest));
+        let newest_distinct = newest_distinct.take(usize::try_from(keep).unwrap_or(usize::MAX));
+        newest_distinct.map(|version| version.number).collect()
     }
 
     /// The version that the fleet falls back to if its nodes refuse the serving one.
-    fn fallback(&self, fleet: &FleetName) -> Option<u64> {
+    fn fallback_version(&self, fleet: &FleetName) -> Option<u64> {
         let serving = self.serving_version(fleet);
-        let is_open =
+        let is_unconfirmed =
             self.tracks_serving() && self.version_status(fleet, serving) == VersionStatus::Ordered;
-        is_open.then(|| self.last_served_before(fleet, serving))?
+        is_unconfirmed.then(|| self.last_served_before(fleet, serving))?
     }
 
     /// Versions that a node serves or has refused, as far as it may come back, and those that a rollout may go back to.
-    fn needed(&self, fleet: &FleetName) -> BTreeSet<u64> {
+    fn needed_versions(&self, fleet: &FleetName) -> BTreeSet<u64> {
         let nodes = self.nodes_of(fleet);
         nodes
             .filter(|node| node.state != NodeState::Removed)
@@ -103,27 +103,27 @@ impl ClusterState {
                     .chain([self.order(node).version])
             })
             .chain([self.serving_version(fleet)])
-            .chain(self.way_back(fleet))
-            .chain(self.fallback(fleet))
+            .chain(self.rollback_target(fleet))
+            .chain(self.fallback_version(fleet))
             .collect()
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_prune_versions(
         &mut self,
         fleet: &FleetName,
         keep: u32,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         if !self.state.fleets.contains_key(fleet) {
-            return Err(Rejected::NoSuchFleet(fleet.clone()));
+            return Err(CommandError::NoSuchFleet(fleet.clone()));
         }
         // Seen anew: a node may have come back to an old version since this was proposed.
         let mut prunable = self.state.prunable(fleet, keep);
-        prunable.documents.truncate(AT_ONCE);
-        prunable.records.truncate(AT_ONCE);
+        prunable.documents.truncate(MAX_PRUNED_PER_ENTRY);
+        prunable.records.truncate(MAX_PRUNED_PER_ENTRY);
         let Some(versions) = self.state.versions.get_mut(fleet) else {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         };
         for number in &prunable.documents {
             if let Some(version) = versions.get_mut(number) {
@@ -134,22 +134,22 @@ impl Transaction<'_> {
             versions.remove(number);
         }
         for number in &prunable.records {
-            self.forget_history(fleet, *number);
+            self.remove_history(fleet, *number);
         }
-        let gone: BTreeSet<_> = prunable
+        let pruned: BTreeSet<_> = prunable
             .documents
             .iter()
             .chain(&prunable.records)
             .copied()
             .collect();
-        for number in gone {
-            self.changed_once(RecordKey::Version(fleet.clone(), number));
+        for number in pruned {
+            self.mark_changed_unique(RecordKey::Version(fleet.clone(), number));
         }
         let (Some(first), Some(last)) = (prunable.documents.first(), prunable.documents.last())
         else {
             return Ok(match prunable.records.is_empty() {
-                true => Applied::Unchanged,
-                false => Applied::Done,
+                true => CommandOutput::Unchanged,
+                false => CommandOutput::Done,
             });
         };
         let count = prunable.documents.len();
@@ -163,9 +163,9 @@ impl Transaction<'_> {
         };
         let text =
             format!("{text}: the newest {keep}{different} are kept, and those that nodes serve");
-        self.event(EventKind::VersionsPruned, text)
+        self.emit(EventKind::VersionsPruned, text)
             .fleet(fleet)
             .version(*last);
-        Ok(Applied::Done)
+        Ok(CommandOutput::Done)
     }
 }

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use imbl::{OrdMap, Vector};
 use uuid::Uuid;
 
-use super::{ClusterState, Fleet, Meta};
+use super::{ClusterMeta, ClusterState, FleetRecord};
 use crate::{
-    BackupStatus, ClockHold, Digest, Event, FleetName, FormerGroup, IdempotencyRecord,
-    JoinTokenRecord, LicenseNotes, LicenseRecord, LicenseState, LicenseStatus, ManagerId,
-    ManagerRecord, Millis, NodeCertificate, NodeId, NodeNote, NodeRecord, RecentSample, Role,
-    SecretRecord, TokenId, TokenRecord, TokenScope, Topic, VersionRecord, advance,
+    BackupStatus, ClockHold, ClusterEvent, Digest, FleetName, FormerGroup, GossipBlockage,
+    IdempotencyRecord, JoinTokenRecord, LicenseRecord, LicenseState, LicenseStatus,
+    LicenseTracking, ManagerId, ManagerRecord, Millis, NodeCertificate, NodeId, NodeRecord,
+    SampleSummary, SecretRecord, TokenId, TokenRecord, TokenRole, TokenScope, VersionRecord,
+    WatchTopic, advance_time,
 };
 
 impl ClusterState {
-    pub fn meta(&self) -> &Meta {
+    pub fn meta(&self) -> &ClusterMeta {
         &self.meta
     }
 
@@ -38,8 +39,8 @@ impl ClusterState {
     }
 
     /// Newest samples of a node in short, oldest first.
-    pub fn recent(&self, id: NodeId) -> Option<&Vector<RecentSample>> {
-        self.recent.get(&id)
+    pub fn recent_samples(&self, id: NodeId) -> Option<&Vector<SampleSummary>> {
+        self.recent_samples.get(&id)
     }
 
     pub fn managers(&self) -> impl Iterator<Item = &ManagerRecord> {
@@ -50,11 +51,11 @@ impl ClusterState {
         self.managers.get(&id)
     }
 
-    pub fn fleets(&self) -> impl Iterator<Item = &Fleet> {
+    pub fn fleets(&self) -> impl Iterator<Item = &FleetRecord> {
         self.fleets.values()
     }
 
-    pub fn fleet(&self, name: &FleetName) -> Option<&Fleet> {
+    pub fn fleet(&self, name: &FleetName) -> Option<&FleetRecord> {
         self.fleets.get(name)
     }
 
@@ -72,14 +73,14 @@ impl ClusterState {
         fleet: &FleetName,
         digest: &Digest,
     ) -> Option<&Arc<VersionRecord>> {
-        let mut same = self
+        let mut matching = self
             .versions(fleet)
             .filter(|version| version.digest == *digest);
-        let newest = same.next()?;
+        let newest = matching.next()?;
         // The document of an older one with the same content may outlive this one's.
         match newest.has_document() {
             true => Some(newest),
-            false => same.find(|it| it.has_document()).or(Some(newest)),
+            false => matching.find(|it| it.has_document()).or(Some(newest)),
         }
     }
 
@@ -126,7 +127,7 @@ impl ClusterState {
     }
 
     /// The token's name and role while it is valid.
-    pub fn authenticate(&self, sha256: &Digest, now: Millis) -> Option<(&TokenRecord, Role)> {
+    pub fn authenticate(&self, sha256: &Digest, now: Millis) -> Option<(&TokenRecord, TokenRole)> {
         let token = self.tokens.values().find(|token| token.sha256 == *sha256)?;
         let valid = token.expires_ms.is_none_or(|expires| now < expires);
         valid.then_some((token, token.role))
@@ -142,29 +143,29 @@ impl ClusterState {
     }
 
     /// Newest first.
-    pub fn events(&self) -> impl Iterator<Item = &Event> {
+    pub fn events(&self) -> impl Iterator<Item = &ClusterEvent> {
         self.events.iter().rev().map(|(_, event)| event.as_ref())
     }
 
     /// Events after `(index, position)`, oldest first. Complete unless [`Self::is_forgotten`].
-    pub fn events_after(&self, after: (u64, u32)) -> impl Iterator<Item = &Event> {
+    pub fn events_after(&self, after: (u64, u32)) -> impl Iterator<Item = &ClusterEvent> {
         use std::ops::Bound;
         let range = (Bound::Excluded(after), Bound::Unbounded);
         self.events.range(range).map(|(_, event)| event.as_ref())
     }
 
     /// Whether events after `index` are gone already, so that nobody can go on from there.
-    pub fn is_forgotten(&self, index: u64) -> bool {
-        index < self.changes.forgotten_through
+    pub fn has_pruned_events_after(&self, index: u64) -> bool {
+        index < self.changes.events_pruned_through
     }
 
     /// Oldest index after which nothing has been forgotten.
     pub fn oldest_event_index(&self) -> u64 {
-        self.changes.forgotten_through
+        self.changes.events_pruned_through
     }
 
     /// Log index of the last change of a topic; 0 before the first.
-    pub fn modified(&self, topic: Topic) -> u64 {
+    pub fn modified_index(&self, topic: WatchTopic) -> u64 {
         self.changes.modified.get(&topic).copied().unwrap_or(0)
     }
 
@@ -179,27 +180,27 @@ impl ClusterState {
     }
 
     /// What was told of the licence, and who verified it.
-    pub fn license_notes(&self) -> &LicenseNotes {
-        &self.license_notes
+    pub fn license_tracking(&self) -> &LicenseTracking {
+        &self.license_tracking
     }
 
     /// Whether the licence has come to a state or a notice that was not told yet: a tick tells it.
-    pub fn is_license_news(&self, now: Millis) -> bool {
+    pub fn has_unreported_license_change(&self, now: Millis) -> bool {
         let status = self.license_status(now);
-        let told = self.meta.license_state.unwrap_or(LicenseState::Free);
-        status.state != told || status.notice_days != self.license_notes.told_days
+        let reported = self.meta.license_state.unwrap_or(LicenseState::Free);
+        status.state != reported || status.notice_days != self.license_tracking.notified_days
     }
 
     /// What is wrong with a node's ways to the group.
-    pub fn note(&self, id: NodeId) -> Option<&NodeNote> {
-        self.notes.get(&id)
+    pub fn gossip_blockage(&self, id: NodeId) -> Option<&GossipBlockage> {
+        self.gossip_blockages.get(&id)
     }
 
     /// Whether a registration of this node would be given a seat: its own, or a free one.
     pub fn has_seat_for(&self, id: NodeId, now: Millis) -> bool {
-        let held = self.decision_time(now);
-        let own = self.nodes.get(&id);
-        own.is_some_and(|node| node.seat.is_taken(held))
+        let decision_time = self.decision_time(now);
+        let existing = self.nodes.get(&id);
+        existing.is_some_and(|node| node.seat.is_taken(decision_time))
             || self.seats_used(now) < self.license_status(now).limits.max_nodes
     }
 
@@ -209,18 +210,18 @@ impl ClusterState {
     }
 
     /// Managers whose clocks are off, and how far ahead they were, in milliseconds.
-    pub fn clocks_off(&self) -> &OrdMap<ManagerId, i64> {
-        &self.clock.off
+    pub fn skewed_clocks(&self) -> &OrdMap<ManagerId, i64> {
+        &self.clock.skewed
     }
 
     /// The first answer to an idempotency key that is not forgotten yet.
-    pub fn first_answer(&self, key: &str) -> Option<&IdempotencyRecord> {
+    pub fn idempotency_record(&self, key: &str) -> Option<&IdempotencyRecord> {
         self.idempotency.get(key).map(Arc::as_ref)
     }
 
     /// What the state's time would be with a stamp of `wall`: the clock to decide by, on every manager.
-    pub fn time_at(&self, wall: Millis) -> Millis {
-        advance(self.meta.time_ms, self.clock.hold.as_ref(), wall).now
+    pub fn time_at(&self, wall_ms: Millis) -> Millis {
+        advance_time(self.meta.time_ms, self.clock.hold.as_ref(), wall_ms).now
     }
 
     /// The time for lease, licence and reap decisions: it stands still while a jump is held.

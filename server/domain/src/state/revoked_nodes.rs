@@ -1,7 +1,7 @@
 //! Nodes whose certificates are rejected. A node that is only removed may register again for as long as it has a certificate.
 
-use super::{ClusterState, Transaction};
-use crate::{Applied, NodeId, RecordKey, Rejected};
+use super::{ApplyTransaction, ClusterState};
+use crate::{CommandError, CommandOutput, NodeId, RecordKey};
 
 impl ClusterState {
     pub fn is_revoked(&self, node: NodeId) -> bool {
@@ -9,16 +9,19 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
-    pub(super) fn apply_revoke_node(&mut self, node_id: NodeId) -> Result<Applied, Rejected> {
+impl ApplyTransaction<'_> {
+    pub(super) fn apply_revoke_node(
+        &mut self,
+        node_id: NodeId,
+    ) -> Result<CommandOutput, CommandError> {
         if self.state.nodes.contains_key(&node_id) {
             self.apply_leave_node(node_id, false)?;
         }
         if self.state.is_revoked(node_id) {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
         self.state.revoked_nodes.insert(node_id, self.now);
-        self.changed(RecordKey::RevokedNode(node_id));
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::RevokedNode(node_id));
+        Ok(CommandOutput::Done)
     }
 }

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{Transaction, plural};
-use crate::{EventKind, NodeId, Phase, Rollout, plan_batches};
+use super::{ApplyTransaction, plural};
+use crate::{EventKind, NodeId, Rollout, RolloutPhase, plan_batches};
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn join_rollout(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
-        if rollout.phase == Phase::Preparing && rollout.members().all(|it| !it.carried) {
+        if rollout.phase == RolloutPhase::Preparing && rollout.members().all(|it| !it.carried) {
             // Nothing has switched, so the plan can fit the fleet as it is now.
             let plan = plan_batches(
                 self.state,
                 (&rollout.fleet, rollout.change),
-                &rollout.how,
+                &rollout.options,
                 &[],
             );
             (rollout.rules, rollout.batches) = (plan.rules, plan.batches);
@@ -25,45 +25,48 @@ impl Transaction<'_> {
     /// For nodes that stopped, fell silent or were drained. Unless their batch has passed, they go back to the serving version,
     /// and may join again.
     pub(super) fn release_members(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
-        if rollout.follows_fleet(self.state) {
+        if rollout.tracks_membership(self.state) {
             let open = rollout
                 .batches
                 .iter()
-                .skip(rollout.at)
+                .skip(rollout.batch_index)
                 .flat_map(|it| &it.members);
             let open: BTreeSet<_> = open
                 .map(|it| it.id)
                 .filter(|id| nodes.contains(id))
                 .collect();
-            self.order_back(rollout, |it| open.contains(&it.id));
+            self.order_rollback(rollout, |it| open.contains(&it.id));
             let members = rollout.batches.iter_mut().flat_map(|it| &mut it.members);
             for member in members.filter(|it| open.contains(&it.id)) {
                 (member.ordered, member.applied_ms, member.carried) = (None, None, false);
             }
         }
-        self.leave_out(rollout, nodes);
+        self.exclude_members(rollout, nodes);
     }
 
     /// The nodes neither count nor block any more. Those that were told to switch keep that order.
-    pub(super) fn leave_out(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
-        self.order_back(rollout, |it| it.ordered.is_none() && nodes.contains(&it.id));
-        let current = rollout.batches.get(rollout.at);
+    pub(super) fn exclude_members(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
+        self.order_rollback(rollout, |it| it.ordered.is_none() && nodes.contains(&it.id));
+        let current = rollout.batches.get(rollout.batch_index);
         let leaves_current =
             current.is_some_and(|it| it.members().any(|it| nodes.contains(&it.id)));
         let mut names = Vec::new();
         let members = rollout.batches.iter_mut().flat_map(|it| &mut it.members);
         for member in members.filter(|it| nodes.contains(&it.id)) {
-            member.left_out = true;
+            member.excluded = true;
             member.carried = false;
             names.push(member.name.clone());
         }
-        let who = match names.as_slice() {
+        let description = match names.as_slice() {
             [one] => one.clone(),
             many => plural(many.len(), "node"),
         };
-        let text = format!("the rollout of {} goes on without {who}", rollout.subject());
-        self.tell(rollout, EventKind::RolloutAdvanced, text);
-        if rollout.follows_fleet(self.state) {
+        let text = format!(
+            "the rollout of {} goes on without {description}",
+            rollout.subject()
+        );
+        self.emit_rollout_event(rollout, EventKind::RolloutAdvanced, text);
+        if rollout.tracks_membership(self.state) {
             self.replace_members(rollout, leaves_current);
         } else {
             self.replace_last_canary(rollout);
@@ -73,22 +76,26 @@ impl Transaction<'_> {
     /// A new canary is judged for a whole window and approved again. A later batch that is being judged goes on with its other members.
     fn replace_members(&mut self, rollout: &mut Rollout, leaves_current: bool) {
         let is_empty = |rollout: &Rollout| {
-            (rollout.batches.get(rollout.at)).is_none_or(|it| it.members().next().is_none())
+            (rollout.batches.get(rollout.batch_index))
+                .is_none_or(|it| it.members().next().is_none())
         };
-        let first = if leaves_current && (rollout.at == 0 || is_empty(rollout)) {
-            rollout.at
+        let first = if leaves_current && (rollout.batch_index == 0 || is_empty(rollout)) {
+            rollout.batch_index
         } else {
             rollout.first_open_batch()
         };
         rollout.fill_vacancies(self.state, first);
-        let is_judged = matches!(rollout.phase, Phase::Verifying | Phase::AwaitingApproval);
+        let is_judged = matches!(
+            rollout.phase,
+            RolloutPhase::Verifying | RolloutPhase::AwaitingApproval
+        );
         let is_empty = is_empty(rollout);
-        if let Some(batch) = rollout.batches.get_mut(rollout.at)
+        if let Some(batch) = rollout.batches.get_mut(rollout.batch_index)
             && is_judged
             && (is_empty || batch.members().any(|it| it.ordered.is_none()))
         {
             (batch.passed, batch.comparison) = (false, None);
-            self.switch_again(rollout);
+            self.restart_switching(rollout);
         }
     }
 
@@ -100,19 +107,19 @@ impl Transaction<'_> {
         if first.passed || first.members().next().is_some() {
             return;
         }
-        let stand_in = later.iter_mut().find_map(|batch| {
-            let at = batch.members.iter().position(|it| !it.left_out)?;
-            Some(batch.members.remove(at))
+        let replacement = later.iter_mut().find_map(|batch| {
+            let index = batch.members.iter().position(|it| !it.excluded)?;
+            Some(batch.members.remove(index))
         });
-        first.members.extend(stand_in);
+        first.members.extend(replacement);
         rollout.batches.retain(|it| !it.members.is_empty());
-        if rollout.phase == Phase::Verifying {
-            self.switch_again(rollout);
+        if rollout.phase == RolloutPhase::Verifying {
+            self.restart_switching(rollout);
         }
     }
 
-    fn switch_again(&self, rollout: &mut Rollout) {
+    fn restart_switching(&self, rollout: &mut Rollout) {
         rollout.reason.take_if(|it| it.is_temporary());
-        self.enter(rollout, Phase::Switching);
+        self.enter(rollout, RolloutPhase::Switching);
     }
 }

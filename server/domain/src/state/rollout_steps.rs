@@ -1,25 +1,29 @@
 //! A rollout's steps: those that the leader plans, and those that people ask for.
 
-use super::{Transaction, plural};
+use super::{ApplyTransaction, plural};
 use crate::rollout::WATCH_MS;
 use crate::{
-    Action, Applied, Change, Comparison, EventKind, FleetName, How, Phase, Policy, Reason,
-    Rejected, Retry, Rollout, Step,
+    CommandError, CommandOutput, EventKind, FleetName, Rollout, RolloutAction, RolloutChange,
+    RolloutOptions, RolloutPhase, RolloutPolicy, RolloutReason, RolloutRetry, RolloutStep,
+    TrafficComparison,
 };
 
 /// Findings that one rollout can be told to live with.
-const MAX_ACCEPTED: usize = 100;
+const MAX_ACCEPTED_FINDINGS: usize = 100;
 
-impl Transaction<'_> {
-    fn rollout(&self, fleet: &FleetName, id: u64) -> Result<Rollout, Rejected> {
-        self.state.expect_fleet(fleet)?;
+impl ApplyTransaction<'_> {
+    fn rollout(&self, fleet: &FleetName, id: u64) -> Result<Rollout, CommandError> {
+        self.state.ensure_fleet(fleet)?;
         let found = self.state.rollout(fleet, id);
-        let mut rollout = Rollout::clone(found.ok_or(Rejected::NoSuchRollout(id))?);
+        let mut rollout = Rollout::clone(found.ok_or(CommandError::NoSuchRollout(id))?);
         // Nodes forget it with their next order.
-        let (known, epoch) = (rollout.clone(), self.state.meta.epoch);
+        let (stored, epoch) = (rollout.clone(), self.state.meta.epoch);
         for member in rollout.batches.iter_mut().flat_map(|it| &mut it.members) {
-            let node = self.state.node(member.id).filter(|_| known.is_under_way());
-            let node = node.filter(|node| known.has_switched(member, node, epoch));
+            let node = self
+                .state
+                .node(member.id)
+                .filter(|_| stored.is_in_progress());
+            let node = node.filter(|node| stored.has_switched(member, node, epoch));
             let applied_ms = node.and_then(|node| Some(node.applied.as_ref()?.at_ms));
             member.applied_ms = member.applied_ms.or(applied_ms);
         }
@@ -29,88 +33,88 @@ impl Transaction<'_> {
     pub(super) fn apply_advance_rollout(
         &mut self,
         (fleet, id, revision): (&FleetName, u64, u64),
-        step: &Step,
-    ) -> Result<Applied, Rejected> {
+        step: &RolloutStep,
+    ) -> Result<CommandOutput, CommandError> {
         let mut rollout = self.rollout(fleet, id)?;
         if rollout.revision != revision {
             let text = "the rollout has moved on since this step was planned";
-            return Err(Rejected::RolloutState(text.into()));
+            return Err(CommandError::RolloutState(text.into()));
         }
         let it = &mut rollout;
-        if let Step::WithDetails(_, details) = step {
+        if let RolloutStep::WithDetails(_, details) = step {
             self.store_details(it, details);
         }
         match step.without_details() {
-            Step::WithDetails(..) => {}
-            Step::Begin => self.enter(it, Phase::Switching),
-            Step::Switch(nodes) => {
+            RolloutStep::WithDetails(..) => {}
+            RolloutStep::Begin => self.enter(it, RolloutPhase::Switching),
+            RolloutStep::Switch(nodes) => {
                 let ordered = (self.order_switch(it, nodes), self.now);
                 let members = it.batches.iter_mut().flat_map(|it| &mut it.members);
                 for member in members.filter(|it| nodes.contains(&it.id)) {
                     member.ordered = Some(ordered);
                 }
             }
-            Step::LeaveOut(nodes) => self.release_members(it, nodes),
-            Step::Join(nodes) => self.join_rollout(it, nodes),
-            Step::Verify => {
-                keep(it, None);
-                self.enter(it, Phase::Verifying);
+            RolloutStep::Exclude(nodes) => self.release_members(it, nodes),
+            RolloutStep::Join(nodes) => self.join_rollout(it, nodes),
+            RolloutStep::Verify => {
+                store_comparison(it, None);
+                self.enter(it, RolloutPhase::Verifying);
             }
-            Step::Report(comparison) => keep(it, Some(comparison)),
-            Step::Pass(comparison) => {
+            RolloutStep::Report(comparison) => store_comparison(it, Some(comparison)),
+            RolloutStep::Pass(comparison) => {
                 if comparison.is_some() {
-                    keep(it, comparison.as_ref());
+                    store_comparison(it, comparison.as_ref());
                 }
-                self.pass(it);
+                self.pass_batch(it);
             }
-            Step::Observe(reason, comparison) => {
-                keep(it, Some(comparison));
+            RolloutStep::Observe(reason, comparison) => {
+                store_comparison(it, Some(comparison));
                 self.observe(it, reason.as_ref());
             }
-            Step::Fail(reason, comparison) => {
+            RolloutStep::Fail(reason, comparison) => {
                 if comparison.is_some() {
-                    keep(it, comparison.as_ref());
+                    store_comparison(it, comparison.as_ref());
                 }
-                self.fail(it, reason.clone(), reason.is_judgement());
+                self.fail_rollout(it, reason.clone(), reason.is_judgement());
             }
-            Step::Returned => {
-                self.enter(it, Phase::RolledBack);
+            RolloutStep::FinishRollback => {
+                self.enter(it, RolloutPhase::RolledBack);
                 it.ended_ms = Some(self.now);
             }
-            Step::EndWatch => {
+            RolloutStep::EndWatch => {
                 it.watched_until_ms = None;
                 it.reason = None;
             }
         }
-        self.keep_rollout(rollout);
-        Ok(Applied::Done)
+        self.store_rollout(rollout);
+        Ok(CommandOutput::Done)
     }
 
     pub(super) fn apply_steer_rollout(
         &mut self,
         (fleet, id): (&FleetName, u64),
-        action: Action,
+        action: RolloutAction,
         (by, attended): (&str, bool),
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let mut rollout = self.rollout(fleet, id)?;
         if !rollout.allows(action) {
-            return Err(not_now(&rollout, action));
+            return Err(action_not_allowed(&rollout, action));
         }
         let (it, by) = (&mut rollout, by.to_owned());
         let subject = it.subject();
         match action {
-            Action::Pause => {
+            RolloutAction::Pause => {
                 let text = format!("{by} paused the rollout of {subject}");
-                self.tell(it, EventKind::RolloutPaused, text);
-                it.reason = Some(Reason::Paused { by });
+                self.emit_rollout_event(it, EventKind::RolloutPaused, text);
+                it.reason = Some(RolloutReason::Paused { by });
             }
-            Action::Resume => {
+            RolloutAction::Resume => {
                 let text = format!("{by} resumed the rollout of {subject}");
-                self.tell(it, EventKind::RolloutResumed, text);
-                self.resume(it);
+                self.emit_rollout_event(it, EventKind::RolloutResumed, text);
+                self.resume_rollout(it);
             }
-            Action::Approve => {
-                self.tell(
+            RolloutAction::Approve => {
+                self.emit_rollout_event(
                     it,
                     EventKind::RolloutResumed,
                     format!("{by} approved {subject}"),
@@ -118,68 +122,73 @@ impl Transaction<'_> {
                 it.reason = None;
                 self.next_batch(it);
             }
-            Action::Abort => {
+            RolloutAction::Abort => {
                 // A pipeline aborts when its time is over, which says nothing about the content.
-                let is_judgement = attended || it.phase == Phase::Complete;
-                self.fail(it, Reason::Aborted { by }, is_judgement);
+                let is_judgement = attended || it.phase == RolloutPhase::Complete;
+                self.fail_rollout(it, RolloutReason::Aborted { by }, is_judgement);
             }
-            Action::Retry => {
-                let how = How {
+            RolloutAction::Retry => {
+                let options = RolloutOptions {
                     attended,
-                    ..rollout.how.clone()
+                    ..rollout.options.clone()
                 };
-                return self.retry(rollout, &how, &by);
+                return self.retry(rollout, &options, &by);
             }
         }
-        self.keep_rollout(rollout);
-        Ok(Applied::Rollout { id })
+        self.store_rollout(rollout);
+        Ok(CommandOutput::Rollout { id })
     }
 
-    pub(super) fn enter(&self, rollout: &mut Rollout, phase: Phase) {
+    pub(super) fn enter(&self, rollout: &mut Rollout, phase: RolloutPhase) {
         rollout.phase = phase;
         rollout.since_ms = self.now;
     }
 
-    fn pass(&mut self, rollout: &mut Rollout) {
+    fn pass_batch(&mut self, rollout: &mut Rollout) {
         let is_last = rollout.members().all(|it| it.ordered.is_some());
         // Nodes that join later would take the version without anybody's approval.
-        let has_more = !is_last || rollout.follows_fleet(self.state);
-        if rollout.at == 0 && rollout.rules.approval && has_more {
+        let has_more = !is_last || rollout.tracks_membership(self.state);
+        if rollout.batch_index == 0 && rollout.rules.approval && has_more {
             // The comparison goes on while people think.
-            rollout.phase = Phase::AwaitingApproval;
+            rollout.phase = RolloutPhase::AwaitingApproval;
             rollout.batches[0].passed = true;
             let text = format!(
                 "{} is on the first nodes and awaits approval",
                 rollout.subject()
             );
-            return self.tell(rollout, EventKind::RolloutAdvanced, text);
+            return self.emit_rollout_event(rollout, EventKind::RolloutAdvanced, text);
         }
         self.next_batch(rollout);
     }
 
     fn next_batch(&mut self, rollout: &mut Rollout) {
         let is_quiet = rollout.comparison().is_some_and(|it| it.quiet);
-        if let Some(batch) = rollout.batches.get_mut(rollout.at) {
+        if let Some(batch) = rollout.batches.get_mut(rollout.batch_index) {
             batch.passed = true;
         }
         let subject = rollout.subject();
         let total = rollout.members().count();
-        let mut later = rollout.batches.iter().enumerate().skip(rollout.at + 1);
-        if let Some((at, _)) = later.find(|(_, it)| it.members().next().is_some()) {
-            let done = rollout.members().filter(|it| it.ordered.is_some()).count();
+        let mut later = rollout
+            .batches
+            .iter()
+            .enumerate()
+            .skip(rollout.batch_index + 1);
+        if let Some((index, _)) = later.find(|(_, it)| it.members().next().is_some()) {
+            let switched = rollout.members().filter(|it| it.ordered.is_some()).count();
             let quiet = if is_quiet {
                 " with too few requests to judge by"
             } else {
                 ""
             };
-            let text =
-                format!("{subject} is on {done} of {total} nodes{quiet}; the next batch follows");
-            self.tell(rollout, EventKind::RolloutAdvanced, text);
-            rollout.at = at;
-            return self.enter(rollout, Phase::Switching);
+            let text = format!(
+                "{subject} is on {switched} of {total} nodes{quiet}; the next batch follows"
+            );
+            self.emit_rollout_event(rollout, EventKind::RolloutAdvanced, text);
+            rollout.batch_index = index;
+            return self.enter(rollout, RolloutPhase::Switching);
         }
         self.order_fleet(rollout, false);
-        self.enter(rollout, Phase::Complete);
+        self.enter(rollout, RolloutPhase::Complete);
         rollout.ended_ms = Some(self.now);
         let is_watched = rollout.rules.verify_ms > 0 && total > 0;
         rollout.watched_until_ms = is_watched.then_some(self.now + WATCH_MS);
@@ -189,17 +198,17 @@ impl Transaction<'_> {
             "the rollout of {subject} is complete on {}{caveat}",
             plural(total, "node")
         );
-        self.tell(rollout, EventKind::RolloutCompleted, text);
+        self.emit_rollout_event(rollout, EventKind::RolloutCompleted, text);
     }
 
-    fn observe(&mut self, rollout: &mut Rollout, reason: Option<&Reason>) {
+    fn observe(&mut self, rollout: &mut Rollout, reason: Option<&RolloutReason>) {
         let subject = rollout.subject();
-        let told = match (&rollout.reason, reason, rollout.is_watched()) {
+        let event = match (&rollout.reason, reason, rollout.is_watched()) {
             (None, Some(reason), false) => Some((
                 EventKind::RolloutPaused,
                 format!("the rollout of {subject} is paused: {reason}"),
             )),
-            (Some(Reason::CheckUnreachable { name, .. }), None, false) => Some((
+            (Some(RolloutReason::CheckUnreachable { name, .. }), None, false) => Some((
                 EventKind::RolloutResumed,
                 format!("check {name} responds again, and the rollout of {subject} goes on"),
             )),
@@ -213,171 +222,189 @@ impl Transaction<'_> {
             )),
             _ => None,
         };
-        if let Some((kind, text)) = told {
-            self.tell(rollout, kind, text);
+        if let Some((kind, text)) = event {
+            self.emit_rollout_event(rollout, kind, text);
         }
         rollout.reason = reason.cloned();
         rollout.since_ms = self.now;
     }
 
-    fn fail(&mut self, rollout: &mut Rollout, reason: Reason, is_judgement: bool) {
+    fn fail_rollout(&mut self, rollout: &mut Rollout, reason: RolloutReason, is_judgement: bool) {
         let subject = rollout.subject();
-        let has_begun = rollout.phase != Phase::Preparing;
-        let is_aborted = matches!(reason, Reason::Aborted { .. });
-        let bars = if self.state.has_judge_options() {
+        let has_started = rollout.phase != RolloutPhase::Preparing;
+        let is_aborted = matches!(reason, RolloutReason::Aborted { .. });
+        let bars_content = if self.state.has_judge_options() {
             is_judgement
         } else {
             reason.bars_content()
         };
-        rollout.barred |= rollout.change == Change::Version && bars;
-        if has_begun && !is_aborted && !rollout.goes_back() {
+        rollout.barred |= rollout.change == RolloutChange::Version && bars_content;
+        if has_started && !is_aborted && !rollout.rolls_back() {
             let text = format!("the rollout of {subject} halted: {reason}");
-            self.tell(rollout, EventKind::RolloutHalted, text);
+            self.emit_rollout_event(rollout, EventKind::RolloutHalted, text);
             rollout.reason = Some(reason);
-            return self.enter(rollout, Phase::Halted);
+            return self.enter(rollout, RolloutPhase::Halted);
         }
         if rollout.watched_until_ms.take().is_some() {
             self.order_fleet(rollout, true);
         }
-        self.order_back(rollout, |_| true);
-        let text = match (has_begun, rollout.change) {
-            (true, Change::Version | Change::Gateway(_)) => format!("{subject} is rolled back"),
+        self.order_rollback(rollout, |_| true);
+        let text = match (has_started, rollout.change) {
+            (true, RolloutChange::Version | RolloutChange::Gateway(_)) => {
+                format!("{subject} is rolled back")
+            }
             _ => format!("the rollout of {subject} was stopped"),
         };
-        self.tell(
+        self.emit_rollout_event(
             rollout,
             EventKind::RolloutRolledBack,
             format!("{text}: {reason}"),
         );
         // Whoever aborts a halted rollout does so for the reason of the halt.
-        if rollout.phase != Phase::Halted {
+        if rollout.phase != RolloutPhase::Halted {
             rollout.reason = Some(reason);
         }
         rollout.ended_ms = None;
-        self.enter(rollout, Phase::RollingBack);
+        self.enter(rollout, RolloutPhase::RollingBack);
     }
 
     /// Whoever resumes has seen the reason: it does not stop the rollout again.
-    fn resume(&mut self, rollout: &mut Rollout) {
+    fn resume_rollout(&mut self, rollout: &mut Rollout) {
         let reason = rollout.reason.take();
-        if rollout.phase == Phase::Halted {
+        if rollout.phase == RolloutPhase::Halted {
             rollout.barred = false;
-            self.enter(rollout, Phase::Switching);
-        } else if rollout.phase == Phase::Preparing {
+            self.enter(rollout, RolloutPhase::Switching);
+        } else if rollout.phase == RolloutPhase::Preparing {
             rollout.since_ms = self.now;
         }
         match reason {
-            None | Some(Reason::Paused { .. }) => {}
-            Some(reason) if reason.is_of_switching() => {
+            None | Some(RolloutReason::Paused { .. }) => {}
+            Some(reason) if reason.is_switch_failure() => {
                 let nodes: Vec<_> = reason.node().map(|it| it.id).into_iter().collect();
-                self.leave_out(rollout, &nodes);
+                self.exclude_members(rollout, &nodes);
             }
-            Some(reason) if rollout.accepted.len() < MAX_ACCEPTED => rollout.accepted.push(reason),
+            Some(reason) if rollout.accepted.len() < MAX_ACCEPTED_FINDINGS => {
+                rollout.accepted.push(reason)
+            }
             Some(_) => {}
         }
     }
 
-    pub(super) fn apply_retry_rollout(&mut self, retry: &Retry) -> Result<Applied, Rejected> {
+    pub(super) fn apply_retry_rollout(
+        &mut self,
+        retry: &RolloutRetry,
+    ) -> Result<CommandOutput, CommandError> {
         let mut failed = self.rollout(&retry.fleet, retry.id)?;
-        if !failed.allows(Action::Retry) {
-            return Err(not_now(&failed, Action::Retry));
+        if !failed.allows(RolloutAction::Retry) {
+            return Err(action_not_allowed(&failed, RolloutAction::Retry));
         }
         let subject = failed.subject();
         if !failed.is_latest {
-            return Err(Rejected::RolloutState(format!(
+            return Err(CommandError::RolloutState(format!(
                 "a newer publication followed {subject}, so no retry begins and its options would have no effect: publish the content again with them"
             )));
         }
         if retry.accept {
-            let reason = failed.reason.clone().filter(Reason::is_judgement);
-            let reason = reason.filter(|_| failed.accepted.len() < MAX_ACCEPTED);
+            let reason = failed.reason.clone().filter(RolloutReason::is_judgement);
+            let reason = reason.filter(|_| failed.accepted.len() < MAX_ACCEPTED_FINDINGS);
             failed.accepted.push(reason.ok_or_else(|| {
-                Rejected::RolloutState(format!(
+                CommandError::RolloutState(format!(
                     "no finding stopped {subject}, so there is none to accept: retry without --accept"
                 ))
             })?);
         }
-        let (asked, before) = (&retry.how, &failed.how);
-        let how = How {
-            policy: asked.policy.clone().or(before.policy.clone()),
-            urgent: asked.urgent.clone().or_else(|| {
+        let (requested, before) = (&retry.options, &failed.options);
+        let options = RolloutOptions {
+            policy: requested.policy.clone().or(before.policy.clone()),
+            urgent: requested.urgent.clone().or_else(|| {
                 before
                     .urgent
                     .clone()
-                    .filter(|_| asked.policy == Policy::default())
+                    .filter(|_| requested.policy == RolloutPolicy::default())
             }),
-            removals_confirmed: asked.removals_confirmed || before.removals_confirmed,
-            attended: asked.attended,
+            removals_confirmed: requested.removals_confirmed || before.removals_confirmed,
+            attended: requested.attended,
             ..before.clone()
         };
-        self.retry(failed, &how, &retry.by)
+        self.retry(failed, &options, &retry.by)
     }
 
-    fn retry(&mut self, mut failed: Rollout, how: &How, by: &str) -> Result<Applied, Rejected> {
+    fn retry(
+        &mut self,
+        mut failed: Rollout,
+        options: &RolloutOptions,
+        by: &str,
+    ) -> Result<CommandOutput, CommandError> {
         let (fleet, mut id) = (failed.fleet.clone(), failed.id);
-        let again = (failed.is_latest).then_some((failed.change, failed.version, failed.digest));
-        match again {
+        let retry_target =
+            (failed.is_latest).then_some((failed.change, failed.version, failed.digest));
+        match retry_target {
             Some(_) => {
-                self.state.expect_unfrozen(&fleet, how)?;
+                self.state.ensure_unfrozen(&fleet, options)?;
                 if self.state.has_judge_options() {
-                    self.state.expect_canary(&fleet, failed.change, how)?;
+                    self.state.ensure_canary(&fleet, failed.change, options)?;
                 }
             }
             None => {
                 let text = format!("{by} allowed the content of {} again", failed.subject());
-                self.tell(&failed, EventKind::RolloutResumed, text);
+                self.emit_rollout_event(&failed, EventKind::RolloutResumed, text);
             }
         }
         failed.barred = false;
         self.inherit_judge_options(&failed);
         let mut accepted = failed.accepted.clone();
         accepted.retain(|it| it.is_judgement() && self.state.has_judge_options());
-        self.keep_rollout(failed);
-        if let Some(what) = again {
-            id = self.begin_rollout(&fleet, what, how, by);
+        self.store_rollout(failed);
+        if let Some(target) = retry_target {
+            id = self.begin_rollout(&fleet, target, options, by);
             if !accepted.is_empty() {
-                let begun = self.rollout(&fleet, id)?;
-                self.keep_rollout(Rollout { accepted, ..begun });
+                let started = self.rollout(&fleet, id)?;
+                self.store_rollout(Rollout {
+                    accepted,
+                    ..started
+                });
             }
         }
-        Ok(Applied::Rollout { id })
+        Ok(CommandOutput::Rollout { id })
     }
 }
 
-fn keep(rollout: &mut Rollout, comparison: Option<&Comparison>) {
-    if let Some(batch) = rollout.batches.get_mut(rollout.at) {
+fn store_comparison(rollout: &mut Rollout, comparison: Option<&TrafficComparison>) {
+    if let Some(batch) = rollout.batches.get_mut(rollout.batch_index) {
         batch.comparison = comparison.cloned();
     }
 }
 
-fn not_now(rollout: &Rollout, action: Action) -> Rejected {
-    let is = match rollout.phase {
+fn action_not_allowed(rollout: &Rollout, action: RolloutAction) -> CommandError {
+    let status = match rollout.phase {
         _ if rollout.is_paused() => "is paused",
-        Phase::Preparing | Phase::Switching => "is under way",
-        Phase::Verifying => "is being verified",
-        Phase::AwaitingApproval => "awaits approval",
-        Phase::Halted => "has halted",
-        Phase::RollingBack => "is going back",
-        Phase::RolledBack => "was rolled back",
-        Phase::Complete => "is complete",
-        Phase::Superseded => "gave way to a newer one",
+        RolloutPhase::Preparing | RolloutPhase::Switching => "is under way",
+        RolloutPhase::Verifying => "is being verified",
+        RolloutPhase::AwaitingApproval => "awaits approval",
+        RolloutPhase::Halted => "has halted",
+        RolloutPhase::RollingBack => "is going back",
+        RolloutPhase::RolledBack => "was rolled back",
+        RolloutPhase::Complete => "is complete",
+        RolloutPhase::Superseded => "gave way to a newer one",
     };
-    let possible = Action::ALL.into_iter().filter(|it| rollout.allows(*it));
-    let possible: Vec<_> = possible.map(Action::verb).collect();
-    let advice = match (possible.as_slice(), action, rollout.phase) {
-        ([], Action::Abort, Phase::Complete) => match rollout.change {
-            Change::Version => "; `config rollback` goes back".into(),
-            Change::Gateway(_) => "; `fleets gateway` changes the engine again".into(),
-            Change::Restart => String::new(),
+    let allowed = RolloutAction::ALL
+        .into_iter()
+        .filter(|it| rollout.allows(*it));
+    let allowed: Vec<_> = allowed.map(RolloutAction::verb).collect();
+    let advice = match (allowed.as_slice(), action, rollout.phase) {
+        ([], RolloutAction::Abort, RolloutPhase::Complete) => match rollout.change {
+            RolloutChange::Version => "; `config rollback` goes back".into(),
+            RolloutChange::Gateway(_) => "; `fleets gateway` changes the engine again".into(),
+            RolloutChange::Restart => String::new(),
         },
         ([first @ .., last], ..) if first.len() > 1 => {
             format!("; you can {} or {last} it", first.join(", "))
         }
         ([], ..) => String::new(),
-        (possible, ..) => format!("; you can {} it", possible.join(" or ")),
+        (allowed, ..) => format!("; you can {} it", allowed.join(" or ")),
     };
     let (verb, subject) = (action.verb(), rollout.subject());
-    Rejected::RolloutState(format!(
-        "cannot {verb} the rollout of {subject}, which {is}{advice}"
+    CommandError::RolloutState(format!(
+        "cannot {verb} the rollout of {subject}, which {status}{advice}"
     ))
 }

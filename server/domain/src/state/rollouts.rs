@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use super::{ClusterState, Transaction, plural};
+use super::{ApplyTransaction, ClusterState, plural};
 use crate::rollout::effective_policy;
 use crate::{
-    Applied, Change, Digest, EventKind, Expectation, FleetName, GatewayKind, How, JudgeOptions,
-    NodeId, OnFailure, Phase, Publication, Reason, RecordKey, Rejected, Rollout, VersionHistory,
-    VersionStatus, plan_batches,
+    CommandError, CommandOutput, Digest, EventKind, ExpectedFinding, FailureAction, FleetName,
+    GatewayKind, JudgeOptions, NodeId, RecordKey, Rollout, RolloutChange, RolloutOptions,
+    RolloutPhase, RolloutReason, VersionHistory, VersionPublication, VersionStatus, plan_batches,
 };
 
 /// Of each fleet. Up to half of them are kept beyond their turn, because their content is refused.
-const MAX_KEPT: usize = 50;
+const MAX_ROLLOUTS_PER_FLEET: usize = 50;
 
-fn failed_content(failed: &Rollout) -> Rejected {
-    let reason = failed.reason.as_ref().map(Reason::to_string);
-    Rejected::FailedContent {
+fn failed_content_error(failed: &Rollout) -> CommandError {
+    let reason = failed.reason.as_ref().map(RolloutReason::to_string);
+    CommandError::FailedContent {
         version: failed.version,
         reason: reason.unwrap_or_default(),
         retry: failed.command("retry"),
@@ -42,16 +42,17 @@ impl ClusterState {
 
     /// The newest attempt to roll a version out in stages.
     pub fn rollout_of(&self, fleet: &FleetName, version: u64) -> Option<&Arc<Rollout>> {
-        (self.rollouts(fleet)).find(|it| it.change == Change::Version && it.version == version)
+        (self.rollouts(fleet))
+            .find(|it| it.change == RolloutChange::Version && it.version == version)
     }
 
     /// Where a staged rollout would go back to, or has: always possible, whatever a check would say today.
-    pub fn way_back(&self, fleet: &FleetName) -> Option<u64> {
+    pub fn rollback_target(&self, fleet: &FleetName) -> Option<u64> {
         let latest = self.latest_rollout(fleet)?;
-        let completed = self.serving_version(fleet);
-        match self.fleet(fleet)?.newest == completed {
-            true => (latest.change == Change::Version).then_some(latest.from),
-            false => Some(completed),
+        let serving = self.serving_version(fleet);
+        match self.fleet(fleet)?.newest == serving {
+            true => (latest.change == RolloutChange::Version).then_some(latest.from),
+            false => Some(serving),
         }
     }
 
@@ -67,148 +68,170 @@ impl ClusterState {
         &self,
         fleet: &FleetName,
         digest: Digest,
-        expected: &[Expectation],
-    ) -> Option<Rejected> {
+        expected: &[ExpectedFinding],
+    ) -> Option<CommandError> {
         let serving = self.version(fleet, self.serving_version(fleet));
         let is_served = serving.is_some_and(|it| it.digest == digest);
         let failed = self.barring_rollout(fleet, digest).filter(|_| !is_served);
         let is_barred = |failed: &&Rollout| {
             let mut options = self.judge_options(failed).clone();
             options.expected.extend_from_slice(expected);
-            !self.overrides_bar(failed, &failed.how, &options)
+            !self.overrides_bar(failed, &failed.options, &options)
         };
-        failed.filter(is_barred).map(failed_content)
+        failed.filter(is_barred).map(failed_content_error)
     }
 
     /// Whether a publication goes to all nodes at once, or why it goes nowhere.
-    fn goes_at_once(
+    fn is_all_at_once(
         &self,
-        asked: &Publication,
-        how: &How,
-        options: &JudgeOptions,
-    ) -> Result<bool, Rejected> {
-        let fleet = &asked.fleet;
-        let completed = self.version(fleet, self.serving_version(fleet));
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+        judge_options: &JudgeOptions,
+    ) -> Result<bool, CommandError> {
+        let fleet = &publication.fleet;
+        let serving = self.version(fleet, self.serving_version(fleet));
         let has_served = |number| {
             let rollout = self.rollout_of(fleet, number);
             let is_untried = || {
                 let status = self.version_status(fleet, number);
                 matches!(status, VersionStatus::Staged | VersionStatus::Refused)
             };
-            rollout.is_none_or(|it| it.phase == Phase::Complete)
+            rollout.is_none_or(|it| it.phase == RolloutPhase::Complete)
                 && !(self.tracks_serving() && is_untried())
         };
-        if how.back_to.is_some_and(has_served)
-            || completed.is_some_and(|it| it.digest == asked.digest)
+        if options.rollback_to.is_some_and(has_served)
+            || serving.is_some_and(|it| it.digest == publication.digest)
         {
             return Ok(true);
         }
         // What failed on requests for the endpoints that it removes is another matter once that is confirmed.
-        let is_excused = |it: &Rollout| {
-            let is_new = how.removals_confirmed && !it.how.removals_confirmed;
-            (is_new && matches!(it.reason, Some(Reason::ClientErrors { .. })))
-                || self.overrides_bar(it, how, options)
+        let is_overridden = |it: &Rollout| {
+            let is_new = options.removals_confirmed && !it.options.removals_confirmed;
+            (is_new && matches!(it.reason, Some(RolloutReason::ClientErrors { .. })))
+                || self.overrides_bar(it, options, judge_options)
         };
-        let failed = self.barring_rollout(fleet, asked.digest);
-        if let Some(failed) = failed.filter(|it| !is_excused(it)) {
-            return Err(failed_content(failed));
+        let failed = self.barring_rollout(fleet, publication.digest);
+        if let Some(failed) = failed.filter(|it| !is_overridden(it)) {
+            return Err(failed_content_error(failed));
         }
-        self.expect_unfrozen(fleet, how)?;
-        self.expect_canary(fleet, Change::Version, how)?;
+        self.ensure_unfrozen(fleet, options)?;
+        self.ensure_canary(fleet, RolloutChange::Version, options)?;
         let is_staged = self.policy(fleet).is_some()
-            || how.wants_stages()
-            || self.latest_rollout(fleet).is_some_and(|it| !it.is_over());
+            || options.wants_stages()
+            || self
+                .latest_rollout(fleet)
+                .is_some_and(|it| !it.is_finished());
         // Before the first version there is nothing to compare with, and nothing to go back to.
-        Ok(completed.is_none() || !is_staged)
+        Ok(serving.is_none() || !is_staged)
     }
 
     /// Whether a publisher has reacted to a failure. A pipeline that merely runs again has the same options as before.
-    fn overrides_bar(&self, failed: &Rollout, how: &How, asked: &JudgeOptions) -> bool {
-        let halts = |it: &How| it.policy.on_failure == Some(OnFailure::Halt);
-        let (before, now) = (
+    fn overrides_bar(
+        &self,
+        failed: &Rollout,
+        options: &RolloutOptions,
+        judge_options: &JudgeOptions,
+    ) -> bool {
+        let halts = |it: &RolloutOptions| it.policy.on_failure == Some(FailureAction::Halt);
+        let (before, after) = (
             self.judge_options(failed),
-            self.complete_options(&failed.fleet, asked),
+            self.effective_judge_options(&failed.fleet, judge_options),
         );
-        let is_judged_otherwise = now.settings != before.settings
-            || now.expected.iter().any(|it| !before.expected.contains(it));
-        let has_finding = failed.reason.as_ref().and_then(Reason::finding).is_some();
+        let is_judged_otherwise = after.settings != before.settings
+            || after
+                .expected
+                .iter()
+                .any(|it| !before.expected.contains(it));
+        let has_finding = failed
+            .reason
+            .as_ref()
+            .and_then(RolloutReason::finding_kind)
+            .is_some();
         self.has_judge_options()
-            && (how.urgent.is_some()
-                || (halts(how) && !halts(&failed.how))
+            && (options.urgent.is_some()
+                || (halts(options) && !halts(&failed.options))
                 || (has_finding && is_judged_otherwise))
     }
 
-    pub(super) fn expect_canary(
+    pub(super) fn ensure_canary(
         &self,
         fleet: &FleetName,
-        change: Change,
-        how: &How,
-    ) -> Result<(), Rejected> {
-        self.expect_label(fleet, &how.policy)?;
-        let canary = effective_policy(self, (fleet, change), how).canary;
-        canary.map_or(Ok(()), |it| self.expect_selected(fleet, &it))
+        change: RolloutChange,
+        options: &RolloutOptions,
+    ) -> Result<(), CommandError> {
+        self.ensure_canary_label(fleet, &options.policy)?;
+        let canary = effective_policy(self, (fleet, change), options).canary;
+        canary.map_or(Ok(()), |it| self.ensure_canary_matches(fleet, &it))
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn apply_publish(
         &mut self,
-        asked: &Publication,
-        how: &How,
-    ) -> Result<Applied, Rejected> {
-        let fleet = &asked.fleet;
-        let at_once = self.state.goes_at_once(asked, how, &self.judge_options)?;
-        self.state.expect_parent(asked)?;
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+    ) -> Result<CommandOutput, CommandError> {
+        let fleet = &publication.fleet;
+        let at_once = self
+            .state
+            .is_all_at_once(publication, options, &self.judge_options)?;
+        self.state.ensure_parent(publication)?;
         let mut history = VersionHistory {
             status: VersionStatus::Staged,
             replaces: self.state.serving_version(fleet),
-            is_rollback: how.back_to.is_some(),
+            is_rollback: options.rollback_to.is_some(),
         };
         if !at_once {
             // So that the nodes stay where they are.
             self.change_orders(fleet, |_, _| {});
-            let (number, _) = self.add_published(asked);
+            let (number, _) = self.create_version(publication);
             self.store_history(fleet, number, history);
-            let what = (Change::Version, number, asked.digest);
-            let how = &self.inherit_options(asked, how);
-            self.lift_bars(fleet, asked.digest);
-            return Ok(Applied::RollingOut {
+            let target = (RolloutChange::Version, number, publication.digest);
+            let options = &self.inherit_options(publication, options);
+            self.lift_bars(fleet, publication.digest);
+            return Ok(CommandOutput::RollingOut {
                 number,
-                digest: asked.digest,
-                rollout: self.begin_rollout(fleet, what, how, &asked.author),
+                digest: publication.digest,
+                rollout: self.begin_rollout(fleet, target, options, &publication.author),
             });
         }
-        let (number, generation) = self.add_published(asked);
+        let (number, generation) = self.create_version(publication);
         history.status = VersionStatus::Ordered;
         self.store_history(fleet, number, history);
         let replaced = self.state.version(fleet, history.replaces);
-        if history.is_rollback && replaced.is_some_and(|it| it.digest != asked.digest) {
+        if history.is_rollback && replaced.is_some_and(|it| it.digest != publication.digest) {
             self.set_version_status(fleet, history.replaces, VersionStatus::RolledBack);
         }
         if self.state.orders.contains_key(fleet) {
-            self.give_way(asked, how, number);
+            self.supersede_rollouts(publication, options, number);
             self.order_all(fleet, number);
         }
-        Ok(Applied::Published {
+        Ok(CommandOutput::Published {
             number,
-            digest: asked.digest,
+            digest: publication.digest,
             generation,
         })
     }
 
     /// Publishing the content of a running rollout again must not skip that rollout's canary, windows or approval.
-    fn inherit_options(&mut self, asked: &Publication, how: &How) -> How {
-        let running = self.state.latest_rollout(&asked.fleet).filter(|it| {
-            it.change == Change::Version && it.is_under_way() && it.digest == asked.digest
+    fn inherit_options(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+    ) -> RolloutOptions {
+        let running = self.state.latest_rollout(&publication.fleet).filter(|it| {
+            it.change == RolloutChange::Version
+                && it.is_in_progress()
+                && it.digest == publication.digest
         });
-        let running = running.filter(|_| self.state.tracks_serving() && how.urgent.is_none());
+        let running = running.filter(|_| self.state.tracks_serving() && options.urgent.is_none());
         let Some(running) = running.cloned() else {
-            return how.clone();
+            return options.clone();
         };
         self.inherit_judge_options(&running);
-        How {
-            policy: how.policy.clone().or(running.how.policy.clone()),
-            ..how.clone()
+        RolloutOptions {
+            policy: options.policy.clone().or(running.options.policy.clone()),
+            ..options.clone()
         }
     }
 
@@ -219,23 +242,31 @@ impl Transaction<'_> {
         let barred = barred.filter(|_| self.state.has_judge_options());
         for mut rollout in barred.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
             rollout.barred = false;
-            self.keep_rollout(rollout);
+            self.store_rollout(rollout);
         }
     }
 
     /// The rollouts' part in a version that goes to all nodes at once. Who goes back has a reason, which a repeated pipeline must not undo.
-    fn give_way(&mut self, asked: &Publication, how: &How, number: u64) {
-        let rollouts = self.state.rollouts(&asked.fleet);
-        let touched =
-            rollouts.filter(|it| it.is_latest || (it.barred && it.digest == asked.digest));
-        for mut rollout in touched.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
-            let is_live = rollout.is_under_way() || rollout.is_watched();
-            if rollout.digest == asked.digest {
+    fn supersede_rollouts(
+        &mut self,
+        publication: &VersionPublication,
+        options: &RolloutOptions,
+        number: u64,
+    ) {
+        let rollouts = self.state.rollouts(&publication.fleet);
+        let affected =
+            rollouts.filter(|it| it.is_latest || (it.barred && it.digest == publication.digest));
+        for mut rollout in affected.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
+            let is_live = rollout.is_in_progress() || rollout.is_watched();
+            if rollout.digest == publication.digest {
                 rollout.barred = false;
-            } else if how.back_to.is_some() && is_live && rollout.change == Change::Version {
+            } else if options.rollback_to.is_some()
+                && is_live
+                && rollout.change == RolloutChange::Version
+            {
                 rollout.barred = true;
-                let by = asked.author.clone();
-                rollout.reason = Some(Reason::Aborted { by });
+                let by = publication.author.clone();
+                rollout.reason = Some(RolloutReason::Aborted { by });
             }
             self.supersede(rollout, &format!("v{number}"));
         }
@@ -245,15 +276,19 @@ impl Transaction<'_> {
         &mut self,
         fleet: &FleetName,
         gateway: Option<GatewayKind>,
-        how: &How,
+        options: &RolloutOptions,
         by: &str,
-    ) -> Result<Applied, Rejected> {
-        self.state.expect_fleet(fleet)?;
-        self.state.expect_unfrozen(fleet, how)?;
-        let change = gateway.map_or(Change::Restart, Change::Gateway);
-        self.state.expect_canary(fleet, change, how)?;
-        if let Some(other) = self.state.latest_rollout(fleet).filter(|it| !it.is_over()) {
-            return Err(Rejected::RolloutState(format!(
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
+        self.state.ensure_unfrozen(fleet, options)?;
+        let change = gateway.map_or(RolloutChange::Restart, RolloutChange::Gateway);
+        self.state.ensure_canary(fleet, change, options)?;
+        if let Some(other) = self
+            .state
+            .latest_rollout(fleet)
+            .filter(|it| !it.is_finished())
+        {
+            return Err(CommandError::RolloutState(format!(
                 "{} is still being rolled out: wait for it, or end it with `{}`",
                 other.subject(),
                 other.command("abort")
@@ -262,10 +297,10 @@ impl Transaction<'_> {
         let number = self.state.serving_version(fleet);
         let Some(version) = self.state.version(fleet, number) else {
             let text = format!("fleet {fleet} has no version yet: publish one first");
-            return Err(Rejected::RolloutState(text));
+            return Err(CommandError::RolloutState(text));
         };
-        let id = self.begin_rollout(fleet, (change, number, version.digest), how, by);
-        Ok(Applied::Rollout { id })
+        let id = self.begin_rollout(fleet, (change, number, version.digest), options, by);
+        Ok(CommandOutput::Rollout { id })
     }
 
     /// Takes the place of the rollout before. Of that one's nodes all but the canaries go back first, so that there are never orders
@@ -273,22 +308,23 @@ impl Transaction<'_> {
     pub(super) fn begin_rollout(
         &mut self,
         fleet: &FleetName,
-        (change, version, digest): (Change, u64, Digest),
-        how: &How,
+        (change, version, digest): (RolloutChange, u64, Digest),
+        options: &RolloutOptions,
         author: &str,
     ) -> u64 {
-        let before = self
+        let previous = self
             .state
             .rollouts(fleet)
             .next()
             .map(|it| Rollout::clone(it));
-        let id = before.as_ref().map_or(1, |it| it.id + 1);
-        let before = before.filter(|it| it.is_latest);
-        let half_done = before.as_ref().filter(|it| {
-            it.change == Change::Version && (it.is_under_way() || it.phase == Phase::Halted)
+        let id = previous.as_ref().map_or(1, |it| it.id + 1);
+        let previous = previous.filter(|it| it.is_latest);
+        let unfinished = previous.as_ref().filter(|it| {
+            it.change == RolloutChange::Version
+                && (it.is_in_progress() || it.phase == RolloutPhase::Halted)
         });
-        let canaries = half_done.map(canaries).unwrap_or_default();
-        let plan = plan_batches(self.state, (fleet, change), how, &canaries);
+        let canaries = unfinished.map(switched_canaries).unwrap_or_default();
+        let plan = plan_batches(self.state, (fleet, change), options, &canaries);
         let rollout = Rollout {
             fleet: fleet.clone(),
             id,
@@ -298,11 +334,11 @@ impl Transaction<'_> {
             digest,
             from: self.state.serving_version(fleet),
             author: author.into(),
-            how: how.clone(),
+            options: options.clone(),
             rules: plan.rules,
             batches: plan.batches,
-            at: 0,
-            phase: Phase::Preparing,
+            batch_index: 0,
+            phase: RolloutPhase::Preparing,
             since_ms: self.now,
             started_ms: self.now,
             ended_ms: None,
@@ -312,83 +348,86 @@ impl Transaction<'_> {
             barred: false,
             is_latest: true,
         };
-        if let Some(half_done) = half_done {
+        if let Some(unfinished) = unfinished {
             let is_carried = |id| rollout.members().any(|it| it.carried && it.id == id);
-            self.order_back(half_done, |it| {
+            self.order_rollback(unfinished, |it| {
                 !canaries.contains(&it.id) || !is_carried(it.id)
             });
         }
-        if let Some(before) = before {
-            self.supersede(before, &rollout.subject());
+        if let Some(previous) = previous {
+            self.supersede(previous, &rollout.subject());
         }
         self.store_judge_options(&rollout);
-        self.tell(&rollout, EventKind::RolloutStarted, beginning(&rollout));
-        self.keep_rollout(rollout);
-        self.keep_few_rollouts(fleet);
+        self.emit_rollout_event(&rollout, EventKind::RolloutStarted, start_message(&rollout));
+        self.store_rollout(rollout);
+        self.prune_rollouts(fleet);
         id
     }
 
-    fn supersede(&mut self, mut rollout: Rollout, by: &str) {
+    fn supersede(&mut self, mut rollout: Rollout, successor: &str) {
         rollout.is_latest = false;
         rollout.watched_until_ms = None;
-        if !rollout.is_over() {
-            if rollout.phase == Phase::RollingBack {
-                rollout.phase = Phase::RolledBack;
+        if !rollout.is_finished() {
+            if rollout.phase == RolloutPhase::RollingBack {
+                rollout.phase = RolloutPhase::RolledBack;
             } else {
-                rollout.phase = Phase::Superseded;
-                let text = format!("the rollout of {} gave way to {by}", rollout.subject());
-                self.tell(&rollout, EventKind::RolloutAdvanced, text);
+                rollout.phase = RolloutPhase::Superseded;
+                let text = format!(
+                    "the rollout of {} gave way to {successor}",
+                    rollout.subject()
+                );
+                self.emit_rollout_event(&rollout, EventKind::RolloutAdvanced, text);
             }
             rollout.ended_ms = Some(self.now);
         }
-        self.keep_rollout(rollout);
+        self.store_rollout(rollout);
     }
 
-    pub(super) fn tell(&mut self, rollout: &Rollout, kind: EventKind, text: String) {
-        let event = self.event(kind, text);
+    pub(super) fn emit_rollout_event(&mut self, rollout: &Rollout, kind: EventKind, text: String) {
+        let event = self.emit(kind, text);
         event.fleet(&rollout.fleet).version(rollout.version);
     }
 
-    pub(super) fn keep_rollout(&mut self, mut rollout: Rollout) {
+    pub(super) fn store_rollout(&mut self, mut rollout: Rollout) {
         rollout.revision += 1;
         let (fleet, id) = (rollout.fleet.clone(), rollout.id);
-        self.changed(RecordKey::Rollout(fleet.clone(), id));
+        self.mark_changed(RecordKey::Rollout(fleet.clone(), id));
         self.state.rollouts.insert((fleet, id), Arc::new(rollout));
     }
 
-    pub(super) fn forget_rollout(&mut self, fleet: &FleetName, id: u64) {
+    pub(super) fn remove_rollout(&mut self, fleet: &FleetName, id: u64) {
         if (self.state.rollout_judges.remove(&(fleet.clone(), id))).is_some() {
-            self.changed(RecordKey::RolloutJudge(fleet.clone(), id));
+            self.mark_changed(RecordKey::RolloutJudge(fleet.clone(), id));
         }
         self.state.rollouts.remove(&(fleet.clone(), id));
-        self.changed(RecordKey::Rollout(fleet.clone(), id));
+        self.mark_changed(RecordKey::Rollout(fleet.clone(), id));
     }
 
-    fn keep_few_rollouts(&mut self, fleet: &FleetName) {
+    fn prune_rollouts(&mut self, fleet: &FleetName) {
         let all: Vec<_> = self.state.rollouts(fleet).collect();
-        if all.len() <= MAX_KEPT {
+        if all.len() <= MAX_ROLLOUTS_PER_FLEET {
             return;
         }
-        let spares_barred = all.iter().filter(|it| it.barred).count() <= MAX_KEPT / 2;
+        let spares_barred = all.iter().filter(|it| it.barred).count() <= MAX_ROLLOUTS_PER_FLEET / 2;
         let oldest = all.iter().rev().find(|it| !(it.barred && spares_barred));
         if let Some(id) = oldest.map(|it| it.id) {
-            self.forget_rollout(fleet, id);
+            self.remove_rollout(fleet, id);
         }
     }
 }
 
 /// Those that have an order for another version than the last completed one.
-fn canaries(rollout: &Rollout) -> Vec<NodeId> {
+fn switched_canaries(rollout: &Rollout) -> Vec<NodeId> {
     let first = rollout.batches.first().filter(|_| rollout.rules.has_canary);
     let members = first.into_iter().flat_map(|it| it.members());
     let switched = members.filter(|it| it.ordered.is_some() || it.carried);
     switched.map(|it| it.id).collect()
 }
 
-fn beginning(rollout: &Rollout) -> String {
+fn start_message(rollout: &Rollout) -> String {
     let (author, subject) = (&rollout.author, rollout.subject());
     let nodes = plural(rollout.members().count(), "node");
-    let steps = match (&rollout.how.urgent, rollout.batches.len()) {
+    let steps = match (&rollout.options.urgent, rollout.batches.len()) {
         (Some(reason), _) => format!(" without a canary: {reason}"),
         (None, ..=1) => String::new(),
         (None, steps) => format!(" in {steps} steps"),

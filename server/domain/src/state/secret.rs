@@ -1,39 +1,43 @@
 //! The group's secret by name, and what nodes' certificates stand on.
 
-use super::Transaction;
-use crate::{Applied, EventKind, NodeCertificate, NodeId, RecordKey, Rejected, SecretId};
+use super::ApplyTransaction;
+use crate::{CommandError, CommandOutput, EventKind, NodeCertificate, NodeId, RecordKey, SecretId};
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     /// The leader has made sure that every voter holds it.
-    pub(super) fn apply_use_secret(&mut self, id: SecretId, by: &str) -> Result<Applied, Rejected> {
+    pub(super) fn apply_use_secret(
+        &mut self,
+        id: SecretId,
+        by: &str,
+    ) -> Result<CommandOutput, CommandError> {
         let before = self.state.secret.in_use;
         if before == Some(id) {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        self.state.secret = self.state.secret.next(id, self.now, by);
-        self.changed(RecordKey::Secret);
+        self.state.secret = self.state.secret.rotated_to(id, self.now, by);
+        self.mark_changed(RecordKey::Secret);
         // The first word on it is no change.
         if let Some(before) = before {
             let text = format!("{by} rotated the group secret from {before} to {id}");
-            self.event(EventKind::SecretRotated, text);
+            self.emit(EventKind::SecretRotated, text);
         }
-        Ok(Applied::Done)
+        Ok(CommandOutput::Done)
     }
 
     pub(super) fn apply_record_certificate(
         &mut self,
         node_id: NodeId,
         certificate: NodeCertificate,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         if !self.state.nodes.contains_key(&node_id) {
-            return Err(Rejected::NoSuchNode(node_id));
+            return Err(CommandError::NoSuchNode(node_id));
         }
         let before = self.state.certificates.insert(node_id, certificate);
         if before == Some(certificate) {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        self.changed(RecordKey::Certificate(node_id));
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::Certificate(node_id));
+        Ok(CommandOutput::Done)
     }
 }
 
@@ -42,30 +46,30 @@ mod tests {
     use uuid::Uuid;
 
     use crate::{
-        Applied, ClusterState, Command, Digest, EventKind, LogEntry, NodeCertificate, NodeId,
-        Rejected, Role, SecretId, TokenRecord,
+        ClusterState, Command, CommandError, CommandOutput, Digest, EventKind, LogEntry,
+        NodeCertificate, NodeId, SecretId, TokenRecord, TokenRole,
     };
 
-    fn begun() -> ClusterState {
+    fn bootstrapped() -> ClusterState {
         let mut state = ClusterState::default();
         let first_token = TokenRecord {
             id: Uuid::nil(),
             name: "admin".into(),
-            role: Role::Admin,
+            role: TokenRole::Admin,
             sha256: Digest([0; 32]),
             created_by: "test".into(),
             expires_ms: None,
         };
         let group_id = Uuid::from_u128(1);
-        let begin = Command::Bootstrap {
+        let bootstrap = Command::Bootstrap {
             group_id,
             first_token,
         };
-        apply(&mut state, begin).expect("begun");
+        apply(&mut state, bootstrap).expect("begun");
         state
     }
 
-    fn apply(state: &mut ClusterState, command: Command) -> Result<Applied, Rejected> {
+    fn apply(state: &mut ClusterState, command: Command) -> Result<CommandOutput, CommandError> {
         let entry = LogEntry {
             time_ms: 1_800_000_000_000,
             command,
@@ -73,7 +77,7 @@ mod tests {
         state.apply(1, &entry).result
     }
 
-    fn using(byte: u8) -> Command {
+    fn use_secret(byte: u8) -> Command {
         Command::UseSecret {
             id: SecretId([byte; 8]),
             by: "admin".into(),
@@ -81,39 +85,42 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_is_told_once_and_is_in_snapshots() {
-        let mut state = begun();
+    fn a_rotation_emits_one_event_and_is_in_snapshots() {
+        let mut state = bootstrapped();
         let rotations = |state: &ClusterState| {
             let events = state.events();
             events
                 .filter(|it| it.kind == EventKind::SecretRotated)
                 .count()
         };
-        assert_eq!(apply(&mut state, using(1)), Ok(Applied::Done));
+        assert_eq!(apply(&mut state, use_secret(1)), Ok(CommandOutput::Done));
         assert_eq!(rotations(&state), 0, "the first word is no rotation");
-        assert_eq!(apply(&mut state, using(2)), Ok(Applied::Done));
-        assert_eq!(apply(&mut state, using(2)), Ok(Applied::Unchanged));
+        assert_eq!(apply(&mut state, use_secret(2)), Ok(CommandOutput::Done));
+        assert_eq!(
+            apply(&mut state, use_secret(2)),
+            Ok(CommandOutput::Unchanged)
+        );
         assert_eq!(rotations(&state), 1);
         let records: Vec<_> = state.records().collect();
         let loaded = ClusterState::from_records(records).expect("its own records");
         assert_eq!(loaded.secret(), state.secret());
         assert_eq!(loaded.secret().in_use, Some(SecretId([2; 8])));
         assert_eq!(loaded.secret().former, [SecretId([1; 8])]);
-        assert_eq!(apply(&mut state, using(1)), Ok(Applied::Done));
+        assert_eq!(apply(&mut state, use_secret(1)), Ok(CommandOutput::Done));
         assert_eq!(state.secret().former, [SecretId([2; 8])], "back in use");
     }
 
     #[test]
-    fn a_state_without_a_word_on_secrets_has_no_record_that_an_older_version_would_not_know() {
-        let state = begun();
+    fn an_unset_secret_stores_no_record_that_an_older_version_would_not_know() {
+        let state = bootstrapped();
         let keys = state.records().map(|(key, _)| key);
         let keys: Vec<_> = keys.map(|key| crate::RecordKey::from_bytes(&key)).collect();
         assert!(!keys.contains(&Ok(crate::RecordKey::Secret)));
     }
 
     #[test]
-    fn a_certificate_is_kept_of_nodes_that_are_known_only() {
-        let mut state = begun();
+    fn a_certificate_is_recorded_only_for_a_known_node() {
+        let mut state = bootstrapped();
         let record = Command::RecordCertificate {
             node_id: NodeId(Uuid::nil()),
             certificate: NodeCertificate {
@@ -123,7 +130,7 @@ mod tests {
         };
         assert!(matches!(
             apply(&mut state, record),
-            Err(Rejected::NoSuchNode(_))
+            Err(CommandError::NoSuchNode(_))
         ));
     }
 }

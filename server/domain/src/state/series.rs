@@ -1,100 +1,104 @@
 //! Windows of statistics: each sample is added to the node's and the fleet's minute at once; a tick folds closed minutes
 //! into hours, drops what is too old, and makes room. All of it in steps that are bounded.
 
-use super::{ClusterState, Transaction};
+use super::{ApplyTransaction, ClusterState};
 use crate::series::{
-    FOLD_AFTER_MS, HOUR_MS, Held, LIVE_MS, MAX_LATE, MIN_STATISTICS_BYTES, MINUTE_MS, NEWEST_MS,
-    Packed, SeriesKey, SeriesMeta, Tier, WINDOW_OVERHEAD_BYTES, counted_at, floor,
+    FOLD_AFTER_MS, HOUR_MS, LIVE_WINDOW_MS, MAX_LATE_MINUTES, MIN_STATISTICS_BYTES, MINUTE_MS,
+    PROTECTED_RECENT_MS, PackedWindow, SeriesKey, SeriesMeta, WINDOW_OVERHEAD_BYTES, WindowRef,
+    WindowTier, align_down, effective_start_ms,
 };
-use crate::{Applied, FleetName, Millis, NodeId, RecordKey, Rejected};
+use crate::{CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
 
 /// Minutes that one tick folds; an idle group ticks once a minute, so it catches up.
-const FOLD_AT_ONCE: usize = 16;
+const MAX_FOLDED_PER_TICK: usize = 16;
 /// Windows that one tick drops.
-const DROP_AT_ONCE: usize = 5_000;
+const MAX_DROPPED_PER_TICK: usize = 5_000;
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn add_packed(
         &mut self,
         fleet: &FleetName,
         node_id: NodeId,
         start_ms: Millis,
-        sample: &Packed,
+        sample: &PackedWindow,
     ) {
-        let minute = floor(counted_at(start_ms, self.now), MINUTE_MS);
+        let minute = align_down(effective_start_ms(start_ms, self.now), MINUTE_MS);
         if self.state.series_meta.folded_until_ms == 0 {
-            let until = floor(self.now.saturating_sub(FOLD_AFTER_MS), MINUTE_MS);
+            let until = align_down(self.now.saturating_sub(FOLD_AFTER_MS), MINUTE_MS);
             self.state.series_meta.folded_until_ms = until.max(1);
-            self.changed(RecordKey::SeriesMeta);
+            self.mark_changed(RecordKey::SeriesMeta);
         }
         let total = sample.total_only();
-        if self.is_kept(Tier::NodeDetail, minute) {
-            let key = SeriesKey::of_node(Tier::NodeDetail, minute, fleet, node_id);
+        if self.is_within_retention(WindowTier::NodeDetail, minute) {
+            let key = SeriesKey::for_node(WindowTier::NodeDetail, minute, fleet, node_id);
             self.merge_series(key, sample);
         }
-        if self.is_kept(Tier::FleetMinute, minute) {
-            let key = SeriesKey::of_node(Tier::NodeMinute, minute, fleet, node_id);
+        if self.is_within_retention(WindowTier::FleetMinute, minute) {
+            let key = SeriesKey::for_node(WindowTier::NodeMinute, minute, fleet, node_id);
             self.merge_series(key, &total);
-            let key = SeriesKey::of_fleet(Tier::FleetMinute, minute, fleet);
+            let key = SeriesKey::for_fleet(WindowTier::FleetMinute, minute, fleet);
             self.merge_series(key, sample);
         }
         if minute < self.state.series_meta.folded_until_ms {
-            let hour = floor(minute, HOUR_MS);
-            if self.is_kept(Tier::FleetHour, hour) {
-                let key = SeriesKey::of_node(Tier::NodeHour, hour, fleet, node_id);
+            let hour = align_down(minute, HOUR_MS);
+            if self.is_within_retention(WindowTier::FleetHour, hour) {
+                let key = SeriesKey::for_node(WindowTier::NodeHour, hour, fleet, node_id);
                 self.merge_series(key, &total);
-                let key = SeriesKey::of_fleet(Tier::FleetHour, hour, fleet);
+                let key = SeriesKey::for_fleet(WindowTier::FleetHour, hour, fleet);
                 self.merge_series(key, sample);
             }
-            self.merge_series(SeriesKey::of_fleet(Tier::FleetTotal, 0, fleet), sample);
-            self.remember_late(minute);
+            self.merge_series(
+                SeriesKey::for_fleet(WindowTier::FleetTotal, 0, fleet),
+                sample,
+            );
+            self.mark_for_reexport(minute);
         }
         let folded_until_ms = self.state.series_meta.folded_until_ms;
-        self.state.series.close_some(folded_until_ms);
+        self.state.series.compact_some(folded_until_ms);
     }
 
     /// The fleet's last minutes in steps of ten seconds. A longer sample counts where it began.
-    pub(super) fn add_live(&mut self, fleet: &FleetName, start_ms: Millis, sample: &Packed) {
-        let start_ms = floor(counted_at(start_ms, self.now), LIVE_MS);
-        if self.is_kept(Tier::FleetLive, start_ms) {
-            let key = SeriesKey::of_fleet(Tier::FleetLive, start_ms, fleet);
+    pub(super) fn add_live(&mut self, fleet: &FleetName, start_ms: Millis, sample: &PackedWindow) {
+        let start_ms = align_down(effective_start_ms(start_ms, self.now), LIVE_WINDOW_MS);
+        if self.is_within_retention(WindowTier::FleetLive, start_ms) {
+            let key = SeriesKey::for_fleet(WindowTier::FleetLive, start_ms, fleet);
             self.merge_series(key, &sample.total_only());
         }
     }
 
-    fn is_kept(&self, tier: Tier, start_ms: Millis) -> bool {
-        let keep = tier.keep_ms();
-        keep.is_none_or(|keep| start_ms >= self.now.saturating_sub(keep))
+    fn is_within_retention(&self, tier: WindowTier, start_ms: Millis) -> bool {
+        let retention_ms = tier.retention_ms();
+        retention_ms.is_none_or(|retention_ms| start_ms >= self.now.saturating_sub(retention_ms))
     }
 
-    fn merge_series(&mut self, key: SeriesKey, more: &Packed) {
+    fn merge_series(&mut self, key: SeriesKey, addition: &PackedWindow) {
         match self.state.series.get(&key) {
-            Some(before) => self.put_series(key, before.len(), before.merge(more)),
+            Some(before) => self.put_series(key, before.len(), before.merge(addition)),
             None => {
                 self.state.series_bytes += WINDOW_OVERHEAD_BYTES;
-                self.put_series(key, 0, more.clone());
+                self.put_series(key, 0, addition.clone());
             }
         }
     }
 
     /// A window, in place of one of that length.
-    pub(super) fn put_series(&mut self, key: SeriesKey, before: u64, window: Packed) {
+    pub(super) fn put_series(&mut self, key: SeriesKey, previous_bytes: u64, window: PackedWindow) {
         self.state.series_bytes += window.len();
-        self.state.series_bytes -= before;
+        self.state.series_bytes -= previous_bytes;
         self.state.series.insert(key.clone(), window);
-        self.changed(RecordKey::Series(key));
+        self.mark_changed(RecordKey::Series(key));
     }
 
     pub(super) fn drop_series(&mut self, key: SeriesKey) {
-        if let Some(gone) = self.state.series.remove(&key) {
-            self.state.series_bytes -= gone + WINDOW_OVERHEAD_BYTES;
+        if let Some(freed_bytes) = self.state.series.remove(&key) {
+            self.state.series_bytes -= freed_bytes + WINDOW_OVERHEAD_BYTES;
             // Every key is dropped once: nothing to look for among thousands.
-            self.changed_once(RecordKey::Series(key));
+            self.mark_changed_unique(RecordKey::Series(key));
         }
     }
 
     /// Whoever passes windows on has to do this one again.
-    fn remember_late(&mut self, minute: Millis) {
+    fn mark_for_reexport(&mut self, minute: Millis) {
         let (index, meta) = (self.index, &mut self.state.series_meta);
         if meta.exported_until_ms == 0 {
             return;
@@ -103,112 +107,125 @@ impl Transaction<'_> {
             .late
             .binary_search_by_key(&minute, |(minute, _)| *minute)
         {
-            Ok(at) => meta.late[at].1 = index,
-            Err(at) => meta.late.insert(at, (minute, index)),
+            Ok(position) => meta.late[position].1 = index,
+            Err(position) => meta.late.insert(position, (minute, index)),
         }
-        if meta.late.len() > MAX_LATE {
+        if meta.late.len() > MAX_LATE_MINUTES {
             meta.late.remove(0);
         }
-        self.changed(RecordKey::SeriesMeta);
+        self.mark_changed(RecordKey::SeriesMeta);
     }
 
     pub(super) fn tick_series(&mut self) {
-        self.take_over_windows();
+        self.migrate_legacy_windows();
         self.fold_minutes();
-        self.forget_series();
-        self.make_room();
+        self.prune_expired_series();
+        self.enforce_statistics_limit();
     }
 
     fn fold_minutes(&mut self) {
-        let until = floor(self.now.saturating_sub(FOLD_AFTER_MS), MINUTE_MS);
-        for _ in 0..FOLD_AT_ONCE {
+        let until = align_down(self.now.saturating_sub(FOLD_AFTER_MS), MINUTE_MS);
+        for _ in 0..MAX_FOLDED_PER_TICK {
             let from = self.state.series_meta.folded_until_ms;
             if from == 0 || from >= until {
                 return;
             }
             // Straight to the next minute that has data: a group may have been off for days.
-            let first = SeriesKey::of_fleet(Tier::FleetMinute, from, &FleetName::lowest());
-            let next = self.state.series.from(first).next();
-            let next = next.filter(|(key, _)| key.tier == Tier::FleetMinute);
+            let first = SeriesKey::for_fleet(WindowTier::FleetMinute, from, &FleetName::lowest());
+            let next = self.state.series.iter_from(first).next();
+            let next = next.filter(|(key, _)| key.tier == WindowTier::FleetMinute);
             let minute = next.map_or(until, |(key, _)| key.start_ms);
             if minute >= until {
                 self.state.series_meta.folded_until_ms = until;
-                self.changed(RecordKey::SeriesMeta);
+                self.mark_changed(RecordKey::SeriesMeta);
                 return;
             }
             self.fold_minute(minute);
             self.state.series_meta.folded_until_ms = minute + MINUTE_MS;
-            self.changed(RecordKey::SeriesMeta);
+            self.mark_changed(RecordKey::SeriesMeta);
         }
     }
 
     fn fold_minute(&mut self, minute: Millis) {
-        self.make_place_for_names(minute);
-        let hour = floor(minute, HOUR_MS);
-        for (tier, into) in [
-            (Tier::FleetMinute, Tier::FleetHour),
-            (Tier::NodeMinute, Tier::NodeHour),
+        self.reclaim_series_slots(minute);
+        let hour = align_down(minute, HOUR_MS);
+        for (tier, hour_tier) in [
+            (WindowTier::FleetMinute, WindowTier::FleetHour),
+            (WindowTier::NodeMinute, WindowTier::NodeHour),
         ] {
             let windows: Vec<_> = self.state.windows_at(tier, minute).collect();
             for (key, window) in windows {
-                if tier == Tier::FleetMinute {
-                    let total = SeriesKey::of_fleet(Tier::FleetTotal, 0, &key.fleet);
+                if tier == WindowTier::FleetMinute {
+                    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &key.fleet);
                     self.merge_series(total, &window);
                 }
-                if self.is_kept(into, hour) {
-                    let key = SeriesKey::of_node(into, hour, &key.fleet, key.node_id);
+                if self.is_within_retention(hour_tier, hour) {
+                    let key = SeriesKey::for_node(hour_tier, hour, &key.fleet, key.node_id);
                     self.merge_series(key, &window);
                 }
             }
         }
     }
 
-    fn forget_series(&mut self) {
-        let mut over = Vec::new();
-        for tier in Tier::ALL {
-            let Some(keep) = tier.keep_ms() else { continue };
-            let first = SeriesKey::of_fleet(tier, 0, &FleetName::lowest());
-            let oldest = self.now.saturating_sub(keep);
-            let old = self.state.series.from(first).map(|(key, _)| key);
-            let old = old.take_while(|key| key.tier == tier && key.start_ms < oldest);
-            over.extend(old.take(DROP_AT_ONCE - over.len()));
+    fn prune_expired_series(&mut self) {
+        let mut expired = Vec::new();
+        for tier in WindowTier::ALL {
+            let Some(retention_ms) = tier.retention_ms() else {
+                continue;
+            };
+            let first = SeriesKey::for_fleet(tier, 0, &FleetName::lowest());
+            let cutoff = self.now.saturating_sub(retention_ms);
+            let old = self.state.series.iter_from(first).map(|(key, _)| key);
+            let old = old.take_while(|key| key.tier == tier && key.start_ms < cutoff);
+            expired.extend(old.take(MAX_DROPPED_PER_TICK - expired.len()));
         }
-        for key in over {
+        for key in expired {
             self.drop_series(key);
         }
     }
 
     /// In their turn the oldest go first; of one age those that tell the most.
-    fn make_room(&mut self) {
-        let mut gone = 0;
-        while self.state.series_bytes > self.state.series_meta.max_bytes && gone < DROP_AT_ONCE {
-            let oldest = Tier::ALL.into_iter().filter(|it| it.keep_ms().is_some());
-            let oldest = oldest.filter_map(|tier| self.state.oldest_of(tier));
-            let oldest = oldest.filter_map(|key| Some((self.turn(&key)?, key.start_ms, key)));
+    fn enforce_statistics_limit(&mut self) {
+        let mut evicted = 0;
+        while self.state.series_bytes > self.state.series_meta.max_bytes
+            && evicted < MAX_DROPPED_PER_TICK
+        {
+            let oldest = WindowTier::ALL
+                .into_iter()
+                .filter(|it| it.retention_ms().is_some());
+            let oldest = oldest.filter_map(|tier| self.state.oldest_window_key(tier));
+            let oldest =
+                oldest.filter_map(|key| Some((self.eviction_rank(&key)?, key.start_ms, key)));
             let Some((_, _, key)) = oldest.min() else {
                 break;
             };
             self.drop_series(key);
-            gone += 1;
+            evicted += 1;
         }
-        if gone > 0 {
-            self.state.series_meta.evicted += gone as u64;
-            self.changed(RecordKey::SeriesMeta);
+        if evicted > 0 {
+            self.state.series_meta.evicted += evicted as u64;
+            self.mark_changed(RecordKey::SeriesMeta);
         }
     }
 
     /// A month of hours takes less room than a day of minutes, so minutes go before them, down to the newest. `None`: not yet,
     /// because the total would lack it.
-    fn turn(&self, key: &SeriesKey) -> Option<u8> {
-        let newest = self.now.saturating_sub(NEWEST_MS);
+    fn eviction_rank(&self, key: &SeriesKey) -> Option<u8> {
+        let recent_cutoff = self.now.saturating_sub(PROTECTED_RECENT_MS);
         match key.tier {
-            Tier::NodeHour | Tier::FleetHour if key.start_ms + HOUR_MS <= newest => Some(1),
-            Tier::NodeMinute | Tier::FleetMinute
+            WindowTier::NodeHour | WindowTier::FleetHour
+                if key.start_ms + HOUR_MS <= recent_cutoff =>
+            {
+                Some(1)
+            }
+            WindowTier::NodeMinute | WindowTier::FleetMinute
                 if key.start_ms >= self.state.series_meta.folded_until_ms =>
             {
                 None
             }
-            Tier::NodeDetail | Tier::NodeMinute | Tier::FleetMinute if key.start_ms < newest => {
+            WindowTier::NodeDetail | WindowTier::NodeMinute | WindowTier::FleetMinute
+                if key.start_ms < recent_cutoff =>
+            {
                 Some(0)
             }
             _ => Some(2),
@@ -218,14 +235,14 @@ impl Transaction<'_> {
     pub(super) fn apply_set_statistics_limit(
         &mut self,
         max_bytes: u64,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         let max_bytes = max_bytes.max(MIN_STATISTICS_BYTES);
         if self.state.series_meta.max_bytes == max_bytes {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
         self.state.series_meta.max_bytes = max_bytes;
-        self.changed(RecordKey::SeriesMeta);
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::SeriesMeta);
+        Ok(CommandOutput::Done)
     }
 
     /// What changed after the index that was looked at is to be passed on once more.
@@ -233,17 +250,17 @@ impl Transaction<'_> {
         &mut self,
         until_ms: Millis,
         late: &[Millis],
-        seen: u64,
-    ) -> Result<Applied, Rejected> {
+        exported_index: u64,
+    ) -> Result<CommandOutput, CommandError> {
         let meta = &mut self.state.series_meta;
         let before = meta.exported_until_ms;
         meta.exported_until_ms = before.max(until_ms);
         meta.late.retain(|(minute, index)| {
-            let passed = late.contains(minute) || (before..until_ms).contains(minute);
-            *index > seen || !passed
+            let is_exported = late.contains(minute) || (before..until_ms).contains(minute);
+            *index > exported_index || !is_exported
         });
-        self.changed_quietly(RecordKey::SeriesMeta);
-        Ok(Applied::Done)
+        self.mark_changed_quietly(RecordKey::SeriesMeta);
+        Ok(CommandOutput::Done)
     }
 
     /// Where a node's own figures can be read.
@@ -251,16 +268,16 @@ impl Transaction<'_> {
         &mut self,
         node_id: NodeId,
         address: &str,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<CommandOutput, CommandError> {
         if !self.state.nodes.contains_key(&node_id) {
-            return Err(Rejected::NoSuchNode(node_id));
+            return Err(CommandError::NoSuchNode(node_id));
         }
         let before = self.state.metrics_addresses.insert(node_id, address.into());
         if before.as_deref() == Some(address) {
-            return Ok(Applied::Unchanged);
+            return Ok(CommandOutput::Unchanged);
         }
-        self.changed(RecordKey::MetricsAddress(node_id));
-        Ok(Applied::Done)
+        self.mark_changed(RecordKey::MetricsAddress(node_id));
+        Ok(CommandOutput::Done)
     }
 }
 
@@ -287,21 +304,21 @@ impl ClusterState {
     }
 
     /// One window.
-    pub fn series(&self, key: &SeriesKey) -> Option<Packed> {
+    pub fn series(&self, key: &SeriesKey) -> Option<PackedWindow> {
         self.series.get(key)
     }
 
     /// The same, for who does not need it whole.
-    pub(crate) fn held_series(&self, key: &SeriesKey) -> Option<Held<'_>> {
-        self.series.held(key)
+    pub(crate) fn window_ref(&self, key: &SeriesKey) -> Option<WindowRef<'_>> {
+        self.series.window_ref(key)
     }
 
     /// All windows of a tier that start then.
     pub fn windows_at(
         &self,
-        tier: Tier,
+        tier: WindowTier,
         start_ms: Millis,
-    ) -> impl Iterator<Item = (SeriesKey, Packed)> {
+    ) -> impl Iterator<Item = (SeriesKey, PackedWindow)> {
         self.windows_from(tier, start_ms)
             .take_while(move |(key, _)| key.start_ms == start_ms)
     }
@@ -309,34 +326,34 @@ impl ClusterState {
     /// A tier's windows from then on, oldest first.
     pub fn windows_from(
         &self,
-        tier: Tier,
+        tier: WindowTier,
         start_ms: Millis,
-    ) -> impl Iterator<Item = (SeriesKey, Packed)> {
-        let windows = self.held_from(tier, start_ms);
+    ) -> impl Iterator<Item = (SeriesKey, PackedWindow)> {
+        let windows = self.window_refs_from(tier, start_ms);
         windows.map(|(key, window)| (key, window.packed()))
     }
 
     /// The same, for who does not need all of them whole.
-    pub(crate) fn held_from(
+    pub(crate) fn window_refs_from(
         &self,
-        tier: Tier,
+        tier: WindowTier,
         start_ms: Millis,
-    ) -> impl Iterator<Item = (SeriesKey, Held<'_>)> {
-        let first = SeriesKey::of_fleet(tier, start_ms, &FleetName::lowest());
-        let windows = self.series.from(first);
+    ) -> impl Iterator<Item = (SeriesKey, WindowRef<'_>)> {
+        let first = SeriesKey::for_fleet(tier, start_ms, &FleetName::lowest());
+        let windows = self.series.iter_from(first);
         windows.take_while(move |(key, _)| key.tier == tier)
     }
 
     /// Whether an hour from then on is left whose minutes went for lack of room.
-    pub(crate) fn lacks_minutes(&self, from: Millis) -> bool {
-        let oldest = self.held_from(Tier::FleetMinute, 0).next();
+    pub(crate) fn has_evicted_minutes(&self, from: Millis) -> bool {
+        let oldest = self.window_refs_from(WindowTier::FleetMinute, 0).next();
         let minutes = oldest.map_or(Millis::MAX, |(key, _)| key.start_ms);
-        let hour = self.held_from(Tier::FleetHour, from).next();
+        let hour = self.window_refs_from(WindowTier::FleetHour, from).next();
         hour.is_some_and(|(key, _)| key.start_ms + HOUR_MS <= minutes)
     }
 
-    fn oldest_of(&self, tier: Tier) -> Option<SeriesKey> {
-        let oldest = self.held_from(tier, 0).next();
+    fn oldest_window_key(&self, tier: WindowTier) -> Option<SeriesKey> {
+        let oldest = self.window_refs_from(tier, 0).next();
         oldest.map(|(key, _)| key)
     }
 }

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{ClusterState, Transaction};
+use super::{ApplyTransaction, ClusterState};
 use crate::{
-    Change, Digest, EventKind, FleetName, NodeRecord, NodeState, Phase, RecordKey, Rollout,
-    SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
+    Digest, EventKind, FleetName, NodeRecord, NodeState, RecordKey, Rollout, RolloutChange,
+    RolloutPhase, SERVING_LEVEL, VersionHistory, VersionRecord, VersionStatus,
 };
 
 impl ClusterState {
@@ -111,15 +111,18 @@ impl ClusterState {
     }
 
     /// The running nodes that had a failed rollout's change and have not confirmed the way back.
-    pub fn unconfirmed_returns(&self, rollout: &Rollout) -> Vec<&NodeRecord> {
-        let goes_back = matches!(rollout.phase, Phase::RollingBack | Phase::RolledBack);
-        if !goes_back || !rollout.is_latest || rollout.change == Change::Restart {
+    pub fn unconfirmed_rollbacks(&self, rollout: &Rollout) -> Vec<&NodeRecord> {
+        let is_rollback = matches!(
+            rollout.phase,
+            RolloutPhase::RollingBack | RolloutPhase::RolledBack
+        );
+        if !is_rollback || !rollout.is_latest || rollout.change == RolloutChange::Restart {
             return Vec::new();
         }
         let members = rollout.batches.iter().flat_map(|it| &it.members);
         let ordered: BTreeSet<_> = members.filter_map(|it| it.ordered.map(|_| it.id)).collect();
         let has_change = |node: &&NodeRecord| match rollout.change {
-            Change::Gateway(kind) => ordered.contains(&node.id) && node.gateway == kind,
+            RolloutChange::Gateway(kind) => ordered.contains(&node.id) && node.gateway == kind,
             // An unreachable node may have switched without saying so.
             _ => {
                 node.applied
@@ -165,8 +168,8 @@ impl ClusterState {
     fn inferred_status(&self, fleet: &FleetName, number: u64) -> VersionStatus {
         if let Some(rollout) = self.rollout_of(fleet, number) {
             return match rollout.phase {
-                Phase::Complete if rollout.barred => VersionStatus::RolledBack,
-                Phase::Complete => VersionStatus::Served,
+                RolloutPhase::Complete if rollout.barred => VersionStatus::RolledBack,
+                RolloutPhase::Complete => VersionStatus::Served,
                 _ => VersionStatus::Staged,
             };
         }
@@ -191,7 +194,7 @@ impl ClusterState {
     }
 }
 
-impl Transaction<'_> {
+impl ApplyTransaction<'_> {
     pub(super) fn store_history(
         &mut self,
         fleet: &FleetName,
@@ -202,18 +205,18 @@ impl Transaction<'_> {
             self.state
                 .version_histories
                 .insert((fleet.clone(), number), history);
-            self.changed(RecordKey::VersionHistory(fleet.clone(), number));
+            self.mark_changed(RecordKey::VersionHistory(fleet.clone(), number));
         }
     }
 
-    pub(super) fn forget_history(&mut self, fleet: &FleetName, number: u64) {
+    pub(super) fn remove_history(&mut self, fleet: &FleetName, number: u64) {
         if self
             .state
             .version_histories
             .remove(&(fleet.clone(), number))
             .is_some()
         {
-            self.changed_once(RecordKey::VersionHistory(fleet.clone(), number));
+            self.mark_changed_unique(RecordKey::VersionHistory(fleet.clone(), number));
         }
     }
 
@@ -236,7 +239,7 @@ impl Transaction<'_> {
     }
 
     /// Call before the node's record changes. The first node that applies a version confirms it, even if others refused it before.
-    pub(super) fn note_applied(&mut self, node: &NodeRecord, number: u64) {
+    pub(super) fn on_version_applied(&mut self, node: &NodeRecord, number: u64) {
         let fleet = &node.fleet;
         if !self.state.tracks_serving() {
             return;
@@ -252,7 +255,7 @@ impl Transaction<'_> {
         let before = self.state.serving_version(fleet);
         if before < number
             && self.state.order(node).version == number
-            && self.may_move_serving(fleet)
+            && self.may_change_serving_version(fleet)
         {
             self.change_orders(fleet, |orders, generation| {
                 orders.base.version = number;
@@ -260,11 +263,11 @@ impl Transaction<'_> {
                 let own = std::mem::take(&mut orders.nodes).into_iter();
                 orders.nodes = own.filter(|(_, order)| order.version != before).collect();
             });
-            self.update_way_back(fleet);
+            self.update_rollback_target(fleet);
         }
     }
 
-    pub(super) fn note_refused(&mut self, fleet: &FleetName, number: u64) {
+    pub(super) fn on_version_refused(&mut self, fleet: &FleetName, number: u64) {
         let is_unconfirmed =
             |status| matches!(status, VersionStatus::Ordered | VersionStatus::Refused);
         if self.state.tracks_serving() && is_unconfirmed(self.state.version_status(fleet, number)) {
@@ -278,7 +281,7 @@ impl Transaction<'_> {
     pub(super) fn fall_back_if_refused(&mut self, fleet: &FleetName) {
         let refused = self.state.serving_version(fleet);
         if self.state.version_status(fleet, refused) != VersionStatus::Refused
-            || !self.may_move_serving(fleet)
+            || !self.may_change_serving_version(fleet)
         {
             return;
         }
@@ -297,32 +300,36 @@ impl Transaction<'_> {
             return;
         };
         let nodes = self.state.nodes_of(fleet);
-        let keeping: Vec<_> = nodes
+        let up_to_date: Vec<_> = nodes
             .filter(|it| it.applied.as_ref().is_some_and(|it| it.number >= previous))
             .map(|it| it.id)
             .collect();
         self.change_orders(fleet, |orders, generation| {
-            for id in keeping {
+            for id in up_to_date {
                 orders.nodes.entry(id).or_insert(orders.base);
             }
             orders.base.version = previous;
             orders.base.generation = generation;
         });
-        self.update_way_back(fleet);
+        self.update_rollback_target(fleet);
     }
 
     /// A restart or a change of engine carries the version with which it began.
-    fn may_move_serving(&self, fleet: &FleetName) -> bool {
+    fn may_change_serving_version(&self, fleet: &FleetName) -> bool {
         let latest = self.state.latest_rollout(fleet);
-        latest.is_none_or(|it| it.change == Change::Version || (it.is_over() && !it.is_watched()))
+        latest.is_none_or(|it| {
+            it.change == RolloutChange::Version || (it.is_finished() && !it.is_watched())
+        })
     }
 
     /// Keeps an unfinished rollout's way back on the serving version.
-    fn update_way_back(&mut self, fleet: &FleetName) {
+    fn update_rollback_target(&mut self, fleet: &FleetName) {
         let latest = self.state.latest_rollout(fleet);
-        if let Some(rollout) = latest.filter(|it| it.is_under_way() || it.phase == Phase::Halted) {
+        if let Some(rollout) =
+            latest.filter(|it| it.is_in_progress() || it.phase == RolloutPhase::Halted)
+        {
             let from = self.state.serving_version(fleet);
-            self.keep_rollout(Rollout {
+            self.store_rollout(Rollout {
                 from,
                 ..Rollout::clone(rollout)
             });

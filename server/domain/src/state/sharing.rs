@@ -1,59 +1,62 @@
 //! A state from records, beside the one that it replaces.
 
 use super::ClusterState;
-use crate::{RecordError, RecordKey};
+use crate::{RecordDecodeError, RecordKey};
 
 impl ClusterState {
     /// The state that these records hold. What this one holds as well is in memory once for both: readers keep this one
     /// until the other is whole, and it may be as large.
-    pub fn replaced_by(
+    pub fn rebuild_from_records(
         &self,
         records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
-    ) -> Result<Self, RecordError> {
+    ) -> Result<Self, RecordDecodeError> {
         let mut state = Self::default();
         for (key, value) in records {
             let key = RecordKey::from_bytes(&key)?;
-            if state.share(self, &key, &value).is_none() {
+            if state.share_record(self, &key, &value).is_none() {
                 state.load(key, &value)?;
             }
         }
-        state.series.close_past();
+        state.series.compact_past_steps();
         Ok(state)
     }
 
     /// Takes a record over from `other`. `None`: it is not the same there, or too small to be kept behind a pointer.
-    fn share(&mut self, other: &Self, key: &RecordKey, value: &[u8]) -> Option<()> {
+    fn share_record(&mut self, other: &Self, key: &RecordKey, value: &[u8]) -> Option<()> {
         // Compared as bytes, because bytes are what managers compare.
-        let same = || other.encode_record(key).as_deref() == Some(value);
+        let is_equal = || other.encode_record(key).as_deref() == Some(value);
         match key {
             RecordKey::Version(fleet, number) => {
-                let found = other.version(fleet, *number).filter(|_| same())?;
+                let found = other.version(fleet, *number).filter(|_| is_equal())?;
                 self.add_version(fleet, *number, found.clone());
             }
             RecordKey::Window(window) => {
-                let found = other.windows.get(window).filter(|_| same())?;
-                self.windows.insert(window.clone(), found.clone());
+                let found = other.legacy_windows.get(window).filter(|_| is_equal())?;
+                self.legacy_windows.insert(window.clone(), found.clone());
             }
             RecordKey::Event(index, position) => {
-                let at = (*index, *position);
-                let found = other.events.get(&at).filter(|_| same())?;
-                self.events.insert(at, found.clone());
+                let map_key = (*index, *position);
+                let found = other.events.get(&map_key).filter(|_| is_equal())?;
+                self.events.insert(map_key, found.clone());
             }
             RecordKey::Idempotency(name) => {
-                let found = other.idempotency.get(name.as_str()).filter(|_| same())?;
+                let found = other
+                    .idempotency
+                    .get(name.as_str())
+                    .filter(|_| is_equal())?;
                 self.idempotency.insert(name.as_str().into(), found.clone());
             }
             RecordKey::StagedChunk(upload, part) => {
-                let at = (*upload, *part);
-                let found = other.staged_chunks.get(&at).filter(|_| same())?;
-                self.staged_chunks.insert(at, found.clone());
+                let map_key = (*upload, *part);
+                let found = other.upload_chunks.get(&map_key).filter(|_| is_equal())?;
+                self.upload_chunks.insert(map_key, found.clone());
             }
             RecordKey::Series(series) => {
-                let found = other.series.get_open(series).filter(|_| same())?;
+                let found = other.series.get_open(series).filter(|_| is_equal())?;
                 self.add_series(series.clone(), found);
             }
             RecordKey::Audit(index) => {
-                let found = other.audit.get(index).filter(|_| same())?;
+                let found = other.audit.get(index).filter(|_| is_equal())?;
                 self.audit.insert(*index, found.clone());
             }
             _ => return None,

@@ -2,13 +2,13 @@
 
 use super::ClusterState;
 use crate::{
-    Applied, Claims, Command, FleetName, How, JoinRole, ManagerChange, Millis, NodeId, NodeRecord,
-    Policy, Role, TokenRecord, VersionRecord, day,
+    Command, CommandOutput, FleetName, JoinRole, LicenseClaims, ManagerChange, Millis, NodeId,
+    NodeRecord, RolloutOptions, RolloutPolicy, TokenRecord, TokenRole, VersionRecord, format_date,
 };
 
 /// One write in words.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Summary {
+pub(super) struct AuditSummary {
     pub action: String,
     pub subject: String,
     pub fleet: Option<FleetName>,
@@ -16,7 +16,7 @@ pub(super) struct Summary {
     pub after: Option<String>,
 }
 
-impl Summary {
+impl AuditSummary {
     fn new(action: &str, subject: impl Into<String>) -> Self {
         Self {
             action: action.into(),
@@ -30,64 +30,67 @@ impl Summary {
         self
     }
 
-    fn before(mut self, text: Option<String>) -> Self {
+    fn with_before(mut self, text: Option<String>) -> Self {
         self.before = text;
         self
     }
 
-    fn then(mut self, text: impl Into<String>) -> Self {
+    fn with_after(mut self, text: impl Into<String>) -> Self {
         self.after = Some(text.into());
         self
     }
 
     /// Adds what can be said only when it is done.
-    pub fn after(
+    pub fn complete(
         mut self,
         state: &ClusterState,
         command: &Command,
-        applied: &Applied,
+        output: &CommandOutput,
         now: Millis,
     ) -> Self {
-        match (command, applied) {
+        match (command, output) {
             (Command::WithJudgeOptions { options, command }, _) => {
-                self = self.after(state, command, applied, now);
-                let done = self.after.map(|it| it + "; ").unwrap_or_default();
-                self.after = Some(format!("{done}{options}"));
+                self = self.complete(state, command, output, now);
+                let prefix = self.after.map(|it| it + "; ").unwrap_or_default();
+                self.after = Some(format!("{prefix}{options}"));
             }
-            (_, Applied::Published { number, .. } | Applied::RollingOut { number, .. }) => {
+            (
+                _,
+                CommandOutput::Published { number, .. } | CommandOutput::RollingOut { number, .. },
+            ) => {
                 self.subject = format!("v{number}");
                 let version = command
                     .publication()
                     .and_then(|it| state.version(&it.fleet, *number));
-                let urgent = match command {
-                    Command::PublishWith { how, .. } => urgent(how),
+                let urgent_suffix = match command {
+                    Command::PublishWith { options, .. } => urgent_suffix(options),
                     _ => String::new(),
                 };
-                self.after = version.map(|it| version_line(it) + &urgent);
+                self.after = version.map(|it| describe_version(it) + &urgent_suffix);
             }
-            (_, Applied::ClockSet { from_ms, to_ms }) => {
-                self.before = Some(time_line(*from_ms));
-                self.after = Some(time_line(*to_ms));
+            (_, CommandOutput::ClockSet { from_ms, to_ms }) => {
+                self.before = Some(format_time(*from_ms));
+                self.after = Some(format_time(*to_ms));
             }
             (
                 Command::RegisterNode(registration)
                 | Command::RegisterNodeWith { registration, .. },
                 _,
             ) => {
-                self.after = state.node(registration.node_id).map(node_line);
+                self.after = state.node(registration.node_id).map(describe_node);
             }
             (
                 Command::LeaveNode { node_id, .. }
                 | Command::SetNodeState { node_id, .. }
                 | Command::ReturnLease { node_id, .. },
                 _,
-            ) => self.after = state.node(*node_id).map(node_line),
+            ) => self.after = state.node(*node_id).map(describe_node),
             (Command::RaiseFeatureLevel { .. }, _) => {
                 self.after = Some(format!("level {}", state.meta.feature_level));
             }
-            (Command::BeginEpoch(_), _) => self.after = Some(group_line(state)),
+            (Command::BeginEpoch(_), _) => self.after = Some(describe_group(state)),
             (Command::UseSecret { id, .. }, _) => {
-                self.after = Some(format!("{id} since {}", day(now)));
+                self.after = Some(format!("{id} since {}", format_date(now)));
             }
             _ => {}
         }
@@ -96,143 +99,152 @@ impl Summary {
 }
 
 /// What a command is about to do.
-pub(super) fn before(state: &ClusterState, command: &Command) -> Summary {
+pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary {
     match command {
         Command::Publish(publication)
-        | Command::PublishStaged { publication, .. }
+        | Command::PublishUpload { publication, .. }
         | Command::PublishWith { publication, .. } => {
             let newest = state.newest_version(&publication.fleet);
-            Summary::new("publish", "")
+            AuditSummary::new("publish", "")
                 .fleet(&publication.fleet)
-                .before(newest.map(|it| version_line(it)))
+                .with_before(newest.map(|it| describe_version(it)))
         }
-        Command::CreateFleet { name, .. } => Summary::new("create-fleet", name.as_str())
+        Command::CreateFleet { name, .. } => AuditSummary::new("create-fleet", name.as_str())
             .fleet(name)
-            .then("a fleet without a version"),
+            .with_after("a fleet without a version"),
         Command::DeclareFleet { name, gateway, .. } => {
-            let known = state.declared_gateway(name);
-            Summary::new("create-fleet", name.as_str())
+            let declared = state.declared_gateway(name);
+            AuditSummary::new("create-fleet", name.as_str())
                 .fleet(name)
-                .before(known.map(|it| format!("for {}", it.name())))
-                .then(format!("for {}", gateway.name()))
+                .with_before(declared.map(|it| format!("for {}", it.name())))
+                .with_after(format!("for {}", gateway.name()))
         }
         Command::RemoveFleet { name, .. } => {
-            let newest = state.newest_version(name).map(|it| version_line(it));
-            Summary::new("remove-fleet", name.as_str())
+            let newest = state.newest_version(name).map(|it| describe_version(it));
+            AuditSummary::new("remove-fleet", name.as_str())
                 .fleet(name)
-                .before(newest.or(Some("a fleet without a version".into())))
+                .with_before(newest.or(Some("a fleet without a version".into())))
         }
         Command::InstallLicense(record) => {
-            Summary::new("install-license", record.claims.subscriber.as_str())
-                .before(license_line(state))
-                .then(claims_line(state, &record.claims))
+            AuditSummary::new("install-license", record.claims.subscriber.as_str())
+                .with_before(describe_license(state))
+                .with_after(describe_claims(state, &record.claims))
         }
-        Command::RemoveLicense { .. } => Summary::new("remove-license", "licence")
-            .before(license_line(state))
-            .then("the free version"),
+        Command::RemoveLicense { .. } => AuditSummary::new("remove-license", "licence")
+            .with_before(describe_license(state))
+            .with_after("the free version"),
         Command::CreateToken(record) | Command::CreateScopedToken { record, .. } => {
             let scope = match command {
                 Command::CreateScopedToken { scope, .. } => scope.to_string(),
                 _ => String::new(),
             };
-            Summary::new("create-token", record.name.as_str())
-                .then(format!("{}{scope}", token_line(record)))
+            AuditSummary::new("create-token", record.name.as_str())
+                .with_after(format!("{}{scope}", describe_token(record)))
         }
         Command::RevokeToken { id, .. } => match state.tokens.get(id) {
-            Some(token) => {
-                Summary::new("revoke-token", token.name.as_str()).before(Some(token_line(token)))
-            }
-            None => Summary::new("revoke-join-token", id.to_string()),
+            Some(token) => AuditSummary::new("revoke-token", token.name.as_str())
+                .with_before(Some(describe_token(token))),
+            None => AuditSummary::new("revoke-join-token", id.to_string()),
         },
         Command::CreateJoinToken(record) => {
             let uses = record.max_uses;
-            let until = day(record.expires_ms);
+            let until = format_date(record.expires_ms);
             match record.role {
-                JoinRole::Node => Summary::new("create-join-token", record.id.to_string())
+                JoinRole::Node => AuditSummary::new("create-join-token", record.id.to_string())
                     .fleet(&record.fleet)
-                    .then(format!("for {}, until {until}", state.nodes_worded(uses))),
-                JoinRole::Manager => Summary::new("invite-manager", record.id.to_string())
-                    .then(format!("for one manager, until {until}")),
+                    .with_after(format!(
+                        "for {}, until {until}",
+                        state.format_node_count(uses)
+                    )),
+                JoinRole::Manager => AuditSummary::new("invite-manager", record.id.to_string())
+                    .with_after(format!("for one manager, until {until}")),
             }
         }
-        Command::ConfirmClock { .. } => Summary::new("confirm-clock", "the group's time"),
-        Command::ResetClock { .. } => Summary::new("reset-clock", "the group's time"),
-        Command::RaiseFeatureLevel { .. } => Summary::new("raise-feature-level", "feature level")
-            .before(Some(format!("level {}", state.meta.feature_level))),
-        Command::UseSecret { .. } => Summary::new("rotate-secret", "group secret")
-            .before(state.secret.in_use.map(|id| id.to_string())),
+        Command::ConfirmClock { .. } => AuditSummary::new("confirm-clock", "the group's time"),
+        Command::ResetClock { .. } => AuditSummary::new("reset-clock", "the group's time"),
+        Command::RaiseFeatureLevel { .. } => {
+            AuditSummary::new("raise-feature-level", "feature level")
+                .with_before(Some(format!("level {}", state.meta.feature_level)))
+        }
+        Command::UseSecret { .. } => AuditSummary::new("rotate-secret", "group secret")
+            .with_before(state.secret.in_use.map(|id| id.to_string())),
         Command::InstallGossipKey(record) => {
-            Summary::new("install-gossip-key", record.id.to_string()).then("accepted, not in use")
+            AuditSummary::new("install-gossip-key", record.id.to_string())
+                .with_after("accepted, not in use")
         }
         Command::UseGossipKey { id, .. } => {
-            Summary::new("use-gossip-key", key_name(*id)).then("in use")
+            AuditSummary::new("use-gossip-key", key_name(*id)).with_after("in use")
         }
         Command::RemoveGossipKey { id, .. } => {
-            Summary::new("remove-gossip-key", key_name(*id)).then("not accepted any more")
+            AuditSummary::new("remove-gossip-key", key_name(*id))
+                .with_after("not accepted any more")
         }
         Command::ChangeManager { name, change, .. } => {
             let (action, after) = match change {
                 ManagerChange::Promoted => ("promote-manager", "a voter"),
                 ManagerChange::Removed => ("remove-manager", "no member"),
                 ManagerChange::Moved => ("move-manager", "reached elsewhere"),
-                ManagerChange::Led => ("transfer-leadership", "the leader"),
+                ManagerChange::MadeLeader => ("transfer-leadership", "the leader"),
             };
-            Summary::new(action, name.as_str()).then(after)
+            AuditSummary::new(action, name.as_str()).with_after(after)
         }
         Command::BeginEpoch(new) => {
             let action = match new.cause {
                 crate::EpochCause::Restored => "restore-group",
                 crate::EpochCause::Recovered => "recover-group",
             };
-            Summary::new(action, "group").before(Some(group_line(state)))
+            AuditSummary::new(action, "group").with_before(Some(describe_group(state)))
         }
         Command::RecordAction {
             action,
             subject,
             after,
         } => {
-            let mut told = Summary::new(action, subject.as_str());
-            told.after.clone_from(after);
-            told
+            let mut summary = AuditSummary::new(action, subject.as_str());
+            summary.after.clone_from(after);
+            summary
         }
-        command => before_of_rollouts(state, command),
+        command => summarize_rollout_command(state, command),
     }
 }
 
-fn before_of_rollouts(state: &ClusterState, command: &Command) -> Summary {
-    let of_fleet = |action, fleet: &FleetName| Summary::new(action, fleet.as_str()).fleet(fleet);
+fn summarize_rollout_command(state: &ClusterState, command: &Command) -> AuditSummary {
+    let fleet_summary =
+        |action, fleet: &FleetName| AuditSummary::new(action, fleet.as_str()).fleet(fleet);
     match command {
         Command::SetPolicy { fleet, policy, .. } => {
-            let line = |it: Option<&Policy>| it.map_or("all at once".into(), Policy::to_string);
-            of_fleet("set-policy", fleet)
-                .before(Some(line(state.policy(fleet))))
-                .then(line(policy.as_ref()))
+            let describe = |it: Option<&RolloutPolicy>| {
+                it.map_or("all at once".into(), RolloutPolicy::to_string)
+            };
+            fleet_summary("set-policy", fleet)
+                .with_before(Some(describe(state.policy(fleet))))
+                .with_after(describe(policy.as_ref()))
         }
         Command::SetFreeze { fleet, reason, .. } => match reason {
-            Some(reason) => of_fleet("freeze-fleet", fleet).then(reason),
-            None => of_fleet("unfreeze-fleet", fleet),
+            Some(reason) => fleet_summary("freeze-fleet", fleet).with_after(reason),
+            None => fleet_summary("unfreeze-fleet", fleet),
         },
         Command::BeginRollout {
             fleet,
             gateway,
-            how,
+            options,
             ..
         } => match gateway {
-            Some(kind) => {
-                of_fleet("change-gateway", fleet).then(kind.name().to_owned() + &urgent(how))
-            }
-            None => of_fleet("restart-fleet", fleet).then(format!("every gateway{}", urgent(how))),
+            Some(kind) => fleet_summary("change-gateway", fleet)
+                .with_after(kind.name().to_owned() + &urgent_suffix(options)),
+            None => fleet_summary("restart-fleet", fleet)
+                .with_after(format!("every gateway{}", urgent_suffix(options))),
         },
         Command::SteerRollout {
             fleet, id, action, ..
         } => {
             let rollout = state.rollout(fleet, *id);
             let subject = rollout.map(|it| it.subject()).unwrap_or_default();
-            Summary::new(&format!("{}-rollout", action.verb()), subject)
+            AuditSummary::new(&format!("{}-rollout", action.verb()), subject)
                 .fleet(fleet)
-                .before(rollout.and_then(|it| Some(it.reason.as_ref()?.to_string())))
+                .with_before(rollout.and_then(|it| Some(it.reason.as_ref()?.to_string())))
         }
-        Command::WithJudgeOptions { command, .. } => before(state, command),
+        Command::WithJudgeOptions { command, .. } => summarize(state, command),
         Command::RetryRollout(retry) => {
             let rollout = state.rollout(&retry.fleet, retry.id);
             let subject = rollout.map(|it| it.subject()).unwrap_or_default();
@@ -241,16 +253,16 @@ fn before_of_rollouts(state: &ClusterState, command: &Command) -> Summary {
             } else {
                 "a new attempt"
             };
-            Summary::new("retry-rollout", subject)
+            AuditSummary::new("retry-rollout", subject)
                 .fleet(&retry.fleet)
-                .before(rollout.and_then(|it| Some(it.reason.as_ref()?.to_string())))
-                .then(accepted.to_owned() + &urgent(&retry.how))
+                .with_before(rollout.and_then(|it| Some(it.reason.as_ref()?.to_string())))
+                .with_after(accepted.to_owned() + &urgent_suffix(&retry.options))
         }
         Command::SetJudgeSettings {
             fleet, settings, ..
-        } => of_fleet("set-policy", fleet)
-            .before(Some(state.fleet_judge(fleet).settings.describe()))
-            .then(settings.describe()),
+        } => fleet_summary("set-policy", fleet)
+            .with_before(Some(state.fleet_judge(fleet).settings.describe()))
+            .with_after(settings.describe()),
         Command::SetExternalCheck {
             fleet, name, check, ..
         } => {
@@ -259,71 +271,75 @@ fn before_of_rollouts(state: &ClusterState, command: &Command) -> Summary {
             } else {
                 "remove-check"
             };
-            Summary::new(action, name).fleet(fleet)
+            AuditSummary::new(action, name).fleet(fleet)
         }
-        command => before_of_nodes(state, command),
+        command => summarize_node_command(state, command),
     }
 }
 
-fn urgent(how: &How) -> String {
-    let reason = how.urgent.as_ref();
+fn urgent_suffix(options: &RolloutOptions) -> String {
+    let reason = options.urgent.as_ref();
     reason.map_or_else(String::new, |it| format!("; skips canary and freeze: {it}"))
 }
 
-fn before_of_nodes(state: &ClusterState, command: &Command) -> Summary {
+fn summarize_node_command(state: &ClusterState, command: &Command) -> AuditSummary {
     match command {
         Command::RegisterNode(registration) | Command::RegisterNodeWith { registration, .. } => {
-            Summary::new("register-node", registration.name.as_str())
+            AuditSummary::new("register-node", registration.name.as_str())
                 .fleet(&registration.fleet)
-                .before(state.node(registration.node_id).map(node_line))
+                .with_before(state.node(registration.node_id).map(describe_node))
         }
         Command::EnrollNode {
             node_id, token_id, ..
-        } => Summary::new("enroll-node", node_id.krakend()).then(format!("with token {token_id}")),
+        } => AuditSummary::new("enroll-node", node_id.to_prefixed_string())
+            .with_after(format!("with token {token_id}")),
         Command::EnrollManager { token_id, .. } => {
-            Summary::new("enroll-manager", "a new manager").then(format!("with token {token_id}"))
+            AuditSummary::new("enroll-manager", "a new manager")
+                .with_after(format!("with token {token_id}"))
         }
         Command::LeaveNode {
             node_id,
             hold_seat: true,
         }
-        | Command::ReturnLease { node_id, .. } => of_node(state, "node-left", *node_id),
-        Command::LeaveNode { node_id, .. } => of_node(state, "remove-node", *node_id),
-        Command::RevokeNode { node_id } => of_node(state, "remove-node", *node_id).then("revoked"),
+        | Command::ReturnLease { node_id, .. } => node_summary(state, "node-left", *node_id),
+        Command::LeaveNode { node_id, .. } => node_summary(state, "remove-node", *node_id),
+        Command::RevokeNode { node_id } => {
+            node_summary(state, "remove-node", *node_id).with_after("revoked")
+        }
         Command::SetNodeState { node_id, to, .. } => {
             let action = format!("node-{}", format!("{to:?}").to_ascii_lowercase());
-            of_node(state, &action, *node_id)
+            node_summary(state, &action, *node_id)
         }
         Command::DrainNode {
             node_id, draining, ..
         } => match draining {
-            true => of_node(state, "drain-node", *node_id).then("takes no new traffic"),
-            false => of_node(state, "undrain-node", *node_id).then("takes traffic"),
+            true => node_summary(state, "drain-node", *node_id).with_after("takes no new traffic"),
+            false => node_summary(state, "undrain-node", *node_id).with_after("takes traffic"),
         },
         Command::ReportRestart {
             node_id, problem, ..
         } => {
-            let told = of_node(state, "restart-gateway", *node_id);
+            let summary = node_summary(state, "restart-gateway", *node_id);
             match problem {
-                None => told.then("restarted"),
-                Some(problem) => told.then(format!("not restarted: {problem}")),
+                None => summary.with_after("restarted"),
+                Some(problem) => summary.with_after(format!("not restarted: {problem}")),
             }
         }
-        _ => Summary::new("write", ""),
+        _ => AuditSummary::new("write", ""),
     }
 }
 
-fn of_node(state: &ClusterState, action: &str, id: NodeId) -> Summary {
+fn node_summary(state: &ClusterState, action: &str, id: NodeId) -> AuditSummary {
     let node = state.node(id);
-    let name = node.map_or_else(|| id.krakend(), |node| node.name.clone());
-    let told = Summary::new(action, name).before(node.map(node_line));
+    let name = node.map_or_else(|| id.to_prefixed_string(), |node| node.name.clone());
+    let summary = AuditSummary::new(action, name).with_before(node.map(describe_node));
     match node {
-        Some(node) => told.fleet(&node.fleet),
-        None => told,
+        Some(node) => summary.fleet(&node.fleet),
+        None => summary,
     }
 }
 
-fn version_line(version: &VersionRecord) -> String {
+fn describe_version(version: &VersionRecord) -> String {
     let (number, digest) = (version.number, version.digest);
     match version.message.as_str() {
         "" => format!("v{number} {digest:.12}"),
@@ -331,7 +347,7 @@ fn version_line(version: &VersionRecord) -> String {
     }
 }
 
-fn node_line(node: &NodeRecord) -> String {
+fn describe_node(node: &NodeRecord) -> String {
     let state = format!("{:?}", node.state).to_ascii_lowercase();
     match &node.applied {
         Some(applied) => format!("{state}, v{}", applied.number),
@@ -339,30 +355,30 @@ fn node_line(node: &NodeRecord) -> String {
     }
 }
 
-fn license_line(state: &ClusterState) -> Option<String> {
+fn describe_license(state: &ClusterState) -> Option<String> {
     state
         .license
         .as_ref()
-        .map(|it| claims_line(state, &it.claims))
+        .map(|it| describe_claims(state, &it.claims))
 }
 
-fn claims_line(state: &ClusterState, claims: &Claims) -> String {
+fn describe_claims(state: &ClusterState, claims: &LicenseClaims) -> String {
     let (level, nodes, until) = (
         &claims.level,
-        state.nodes_worded(claims.max_nodes),
-        day(claims.expires_ms),
+        state.format_node_count(claims.max_nodes),
+        format_date(claims.expires_ms),
     );
     format!("{level}, {nodes}, until {until}")
 }
 
-fn token_line(token: &TokenRecord) -> String {
+fn describe_token(token: &TokenRecord) -> String {
     let role = match token.role {
-        Role::Viewer => "viewer",
-        Role::Operator => "operator",
-        Role::Admin => "admin",
+        TokenRole::Viewer => "viewer",
+        TokenRole::Operator => "operator",
+        TokenRole::Admin => "admin",
     };
     match token.expires_ms {
-        Some(expires) => format!("{role}, until {}", day(expires)),
+        Some(expires) => format!("{role}, until {}", format_date(expires)),
         None => format!("{role}, until revoked"),
     }
 }
@@ -371,13 +387,20 @@ fn key_name(id: Option<crate::GossipKeyId>) -> String {
     id.map_or("initial".into(), |id| id.to_string())
 }
 
-fn time_line(at: Millis) -> String {
-    let of_day = at % 86_400_000 / 1_000;
-    let (hours, minutes, seconds) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
-    format!("{}T{hours:02}:{minutes:02}:{seconds:02}Z", day(at))
+fn format_time(time_ms: Millis) -> String {
+    let second_of_day = time_ms % 86_400_000 / 1_000;
+    let (hours, minutes, seconds) = (
+        second_of_day / 3_600,
+        second_of_day / 60 % 60,
+        second_of_day % 60,
+    );
+    format!(
+        "{}T{hours:02}:{minutes:02}:{seconds:02}Z",
+        format_date(time_ms)
+    )
 }
 
-fn group_line(state: &ClusterState) -> String {
+fn describe_group(state: &ClusterState) -> String {
     let group = state.meta.group_id.unwrap_or_default();
     format!("group {group}, epoch {}", state.meta.epoch)
 }

@@ -1,17 +1,17 @@
-mod ended_tokens;
-mod files;
+mod address_changes;
+mod bundle_files;
+mod expired_tokens;
 mod fleets;
 mod former_nodes;
 mod forming;
-mod goodbyes;
+mod incidents;
 mod leases;
-mod moves;
-mod operating;
+mod node_leave;
+mod node_operations;
 mod pruning;
 mod seat_counts;
 mod sharing;
 mod time;
-mod troubles;
 mod watching;
 mod wording;
 
@@ -21,8 +21,8 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    BackendSample, Claims, Digest, EndpointSample, NodeRegistration, NodeState, Publication,
-    Sample, SampleStream, Sketch,
+    BackendSample, Digest, EndpointSample, LatencySketch, LicenseClaims, NodeRegistration,
+    NodeState, SampleStreamId, StatisticsSample, VersionPublication,
 };
 
 const START: u64 = 1_800_000_000_000;
@@ -31,16 +31,16 @@ fn entry(time_ms: u64, command: Command) -> LogEntry {
     LogEntry { time_ms, command }
 }
 
-struct Group {
+struct TestCluster {
     state: ClusterState,
     index: u64,
     now: u64,
 }
 
-impl Group {
-    fn begun() -> Self {
+impl TestCluster {
+    fn bootstrapped() -> Self {
         let mut group = Self::forming();
-        group.raise(crate::FEATURE_LEVEL);
+        group.raise_level(crate::FEATURE_LEVEL);
         group
     }
 
@@ -51,37 +51,37 @@ impl Group {
             index: 0,
             now: START,
         };
-        group.done(Command::Bootstrap {
+        group.apply_ok(Command::Bootstrap {
             group_id: Uuid::from_u128(1),
             first_token: token(7),
         });
         group
     }
 
-    fn raise(&mut self, level: u32) {
-        self.done(raise(level));
+    fn raise_level(&mut self, level: u32) {
+        self.apply_ok(raise_level(level));
     }
 
-    fn apply(&mut self, command: Command) -> Result<Applied, Rejected> {
+    fn apply(&mut self, command: Command) -> Result<CommandOutput, CommandError> {
         self.index += 1;
         let entry = entry(self.now, command);
         self.state.apply(self.index, &entry).result
     }
 
-    fn done(&mut self, command: Command) -> Applied {
+    fn apply_ok(&mut self, command: Command) -> CommandOutput {
         self.apply(command).expect("applied")
     }
 
     /// Lets time pass as an idle group does: with a tick now and then.
-    fn pass(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
             self.now = (self.now + 3_000_000).min(until);
-            self.done(Command::Tick);
+            self.apply_ok(Command::Tick);
         }
     }
 
-    fn join(&mut self, number: u128) -> Result<Applied, Rejected> {
+    fn join(&mut self, number: u128) -> Result<CommandOutput, CommandError> {
         self.apply(Command::RegisterNode(registration(number, 1)))
     }
 
@@ -89,12 +89,16 @@ impl Group {
         self.state.node(id(number)).expect("a node").state
     }
 
-    fn publish(&mut self, parent: Option<Digest>, digest: u8) -> Result<Applied, Rejected> {
+    fn publish(
+        &mut self,
+        parent: Option<Digest>,
+        digest: u8,
+    ) -> Result<CommandOutput, CommandError> {
         self.apply(publish(parent, digest))
     }
 }
 
-fn raise(level: u32) -> Command {
+fn raise_level(level: u32) -> Command {
     Command::RaiseFeatureLevel {
         level,
         by: "admin".into(),
@@ -109,7 +113,7 @@ fn token(number: u128) -> TokenRecord {
     TokenRecord {
         id: Uuid::from_u128(number),
         name: "admin".into(),
-        role: crate::Role::Admin,
+        role: crate::TokenRole::Admin,
         sha256: Digest([number as u8; 32]),
         created_by: "bootstrap".into(),
         expires_ms: None,
@@ -132,7 +136,7 @@ fn registration(number: u128, store: u128) -> NodeRegistration {
 }
 
 fn publish(parent: Option<Digest>, digest: u8) -> Command {
-    Command::Publish(Publication {
+    Command::Publish(VersionPublication {
         fleet: FleetName::default_fleet(),
         parent,
         digest: Digest([digest; 32]),
@@ -143,10 +147,10 @@ fn publish(parent: Option<Digest>, digest: u8) -> Command {
     })
 }
 
-fn sample(seq: u64, requests: u64) -> Sample {
-    let mut latency = Sketch::default();
+fn sample(seq: u64, requests: u64) -> StatisticsSample {
+    let mut latency = LatencySketch::default();
     latency.add(5.0);
-    Sample {
+    StatisticsSample {
         seq,
         start_ms: START + seq * 10_000,
         end_ms: START + (seq + 1) * 10_000,
@@ -162,7 +166,7 @@ fn sample(seq: u64, requests: u64) -> Sample {
             calls: requests,
             errors: 0,
             timeouts: 0,
-            latency: Sketch::default(),
+            latency: LatencySketch::default(),
         }],
         connections: 1,
         memory_bytes: 1,
@@ -171,25 +175,25 @@ fn sample(seq: u64, requests: u64) -> Sample {
     }
 }
 
-fn record(number: u128, stream: u128, samples: Vec<Sample>) -> Command {
+fn record_samples(number: u128, stream: u128, samples: Vec<StatisticsSample>) -> Command {
     Command::RecordStatistics {
         node_id: id(number),
-        stream: SampleStream(Uuid::from_u128(stream)),
+        stream: SampleStreamId(Uuid::from_u128(stream)),
         samples,
     }
 }
 
-fn requests(state: &ClusterState) -> u64 {
-    let mut all = crate::Merged::default();
-    for (_, window) in state.held_from(crate::Tier::FleetMinute, 0) {
+fn total_requests(state: &ClusterState) -> u64 {
+    let mut all = crate::MergedSeries::default();
+    for (_, window) in state.window_refs_from(crate::WindowTier::FleetMinute, 0) {
         window.add_total(&mut all);
     }
     all.requests()
 }
 
-fn license(max_nodes: u32, expires_ms: u64) -> Command {
+fn install_license(max_nodes: u32, expires_ms: u64) -> Command {
     Command::InstallLicense(LicenseRecord {
-        claims: Claims {
+        claims: LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
             max_nodes,
@@ -205,14 +209,14 @@ fn license(max_nodes: u32, expires_ms: u64) -> Command {
 }
 
 #[test]
-fn without_a_license_the_fourth_node_gets_the_documents_refusal() {
-    let mut group = Group::begun();
+fn without_a_license_the_fourth_node_gets_the_documented_error() {
+    let mut group = TestCluster::bootstrapped();
     for number in 1..=3 {
         group.join(number).expect("a seat");
     }
-    let refused = group.join(4).expect_err("no seat");
+    let error = group.join(4).expect_err("no seat");
     assert_eq!(
-        refused.to_string(),
+        error.to_string(),
         "Your current subscription does not allow more nodes running. Please upgrade to add more nodes."
     );
     assert!(group.state.node(id(4)).is_none());
@@ -220,12 +224,12 @@ fn without_a_license_the_fourth_node_gets_the_documents_refusal() {
 
 #[test]
 fn a_lowered_limit_unseats_nobody_and_admits_nobody() {
-    let mut group = Group::begun();
-    group.done(license(5, START * 2));
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(install_license(5, START * 2));
     for number in 1..=5 {
         group.join(number).expect("a seat");
     }
-    group.done(license(4, START * 2));
+    group.apply_ok(install_license(4, START * 2));
     assert_eq!(group.state.seats_used(group.now), 5);
     assert!(group.join(5).is_ok(), "who has a seat keeps it");
     assert!(group.join(6).is_err());
@@ -233,7 +237,7 @@ fn a_lowered_limit_unseats_nobody_and_admits_nobody() {
 
 #[test]
 fn a_clean_stop_holds_the_seat_for_that_id_for_five_minutes() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     for number in 1..=3 {
         group.join(number).expect("a seat");
     }
@@ -241,7 +245,7 @@ fn a_clean_stop_holds_the_seat_for_that_id_for_five_minutes() {
         node_id: id(3),
         hold_seat: true,
     };
-    group.done(leave);
+    group.apply_ok(leave);
     assert_eq!(group.state_of(3), NodeState::Removed);
     assert!(group.join(4).is_err(), "the seat is held");
     assert!(group.join(3).is_ok(), "for this id");
@@ -249,14 +253,14 @@ fn a_clean_stop_holds_the_seat_for_that_id_for_five_minutes() {
         node_id: id(3),
         hold_seat: true,
     };
-    group.done(leave);
+    group.apply_ok(leave);
     group.now += 5 * 60_000;
     assert!(group.join(4).is_ok(), "no longer");
 }
 
 #[test]
 fn a_down_node_frees_its_seat_and_gets_one_back_with_the_same_id() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     for number in 1..=3 {
         group.join(number).expect("a seat");
     }
@@ -266,7 +270,7 @@ fn a_down_node_frees_its_seat_and_gets_one_back_with_the_same_id() {
     ] {
         let from_since_ms = group.state.node(id(2)).expect("a node").state_since_ms;
         group.now += 1;
-        group.done(Command::SetNodeState {
+        group.apply_ok(Command::SetNodeState {
             node_id: id(2),
             from,
             from_since_ms,
@@ -275,14 +279,17 @@ fn a_down_node_frees_its_seat_and_gets_one_back_with_the_same_id() {
         });
     }
     assert_eq!(group.state.seats_used(group.now), 2);
-    let back = group.join(2).expect("a seat");
-    assert!(matches!(back, Applied::Registered { fresh: true, .. }));
+    let output = group.join(2).expect("a seat");
+    assert!(matches!(
+        output,
+        CommandOutput::Registered { fresh: true, .. }
+    ));
     assert_eq!(group.state_of(2), NodeState::Active);
 }
 
 #[test]
 fn a_step_that_was_planned_on_an_older_state_is_rejected() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
     let stale = group.apply(Command::SetNodeState {
         node_id: id(1),
@@ -291,33 +298,33 @@ fn a_step_that_was_planned_on_an_older_state_is_rejected() {
         to: NodeState::Down,
         reason: "test".into(),
     });
-    assert!(matches!(stale, Err(Rejected::NodeMovedOn { .. })));
+    assert!(matches!(stale, Err(CommandError::NodeStateChanged { .. })));
     assert_eq!(group.state_of(1), NodeState::Active);
 }
 
 #[test]
 fn a_second_machine_with_a_running_nodes_id_is_refused_by_name() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
     let other = group.apply(Command::RegisterNode(registration(1, 2)));
-    assert_eq!(other, Err(Rejected::NodeIdInUse(id(1))));
+    assert_eq!(other, Err(CommandError::NodeIdInUse(id(1))));
 }
 
 #[test]
 fn versions_form_a_chain_and_a_stale_parent_learns_the_newest() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     let first = group.publish(None, 1).expect("published");
-    assert!(matches!(first, Applied::Published { number: 1, .. }));
+    assert!(matches!(first, CommandOutput::Published { number: 1, .. }));
     assert!(matches!(
         group.publish(None, 2),
-        Err(Rejected::StaleParent {
+        Err(CommandError::StaleParent {
             current: Some((1, _))
         })
     ));
     let second = group.publish(Some(Digest([1; 32])), 2).expect("published");
     assert!(matches!(
         second,
-        Applied::Published {
+        CommandOutput::Published {
             number: 2,
             generation: 2,
             ..
@@ -327,63 +334,63 @@ fn versions_form_a_chain_and_a_stale_parent_learns_the_newest() {
 
 #[test]
 fn a_retry_with_the_same_key_is_answered_and_not_done_twice() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     let keyed = |request: u8| Command::Idempotent {
         key: "k".into(),
         request: Digest([request; 32]),
         command: Box::new(publish(None, 1)),
     };
-    let first = group.done(keyed(1));
+    let first = group.apply_ok(keyed(1));
     let index = group.index;
-    let again = group.done(keyed(1));
+    let retried = group.apply_ok(keyed(1));
     assert_eq!(
-        again,
-        Applied::Replayed {
+        retried,
+        CommandOutput::Replayed {
             index,
             result: Box::new(Ok(first))
         }
     );
     assert_eq!(
         group.apply(keyed(2)),
-        Err(Rejected::IdempotencyKeyReused { index })
+        Err(CommandError::IdempotencyKeyReused { index })
     );
-    group.pass(IdempotencyRecord::KEEP_MS);
+    group.advance(IdempotencyRecord::RETENTION_MS);
     assert!(group.state.idempotency.is_empty());
     assert!(group.state.idempotency_age.is_empty());
 }
 
 #[test]
 fn a_resent_sample_is_counted_once_and_a_new_run_counts_again() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
-    group.done(record(1, 1, vec![sample(1, 10), sample(2, 10)]));
-    let again = group.done(record(1, 1, vec![sample(2, 10), sample(3, 10)]));
+    group.apply_ok(record_samples(1, 1, vec![sample(1, 10), sample(2, 10)]));
+    let retried = group.apply_ok(record_samples(1, 1, vec![sample(2, 10), sample(3, 10)]));
     assert!(matches!(
-        again,
-        Applied::StatisticsRecorded { through_seq: 3, .. }
+        retried,
+        CommandOutput::StatisticsRecorded { through_seq: 3, .. }
     ));
-    assert_eq!(requests(&group.state), 33);
-    group.done(record(1, 2, vec![sample(1, 10)]));
-    assert_eq!(requests(&group.state), 44);
+    assert_eq!(total_requests(&group.state), 33);
+    group.apply_ok(record_samples(1, 2, vec![sample(1, 10)]));
+    assert_eq!(total_requests(&group.state), 44);
 }
 
 #[test]
 fn an_expired_license_passes_grace_and_falls_to_the_free_limits() {
-    let mut group = Group::begun();
-    group.done(license(10, START + 1_000));
-    let state_at = |group: &Group, now| group.state.license_status(now).state;
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(install_license(10, START + 1_000));
+    let state_at = |group: &TestCluster, now| group.state.license_status(now).state;
     assert_eq!(state_at(&group, START), LicenseState::Expiring);
     assert_eq!(state_at(&group, START + 1_000), LicenseState::Grace);
     assert_eq!(
         state_at(&group, START + 1_000 + 86_400_000),
         LicenseState::Free
     );
-    group.pass(1_000 + 86_400_000);
-    let told = group.state.events().next().expect("an event");
-    assert_eq!(told.kind, crate::EventKind::LicenseStateChanged);
+    group.advance(1_000 + 86_400_000);
+    let event = group.state.events().next().expect("an event");
+    assert_eq!(event.kind, crate::EventKind::LicenseStateChanged);
 }
 
-fn bytes(state: &ClusterState) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn snapshot(state: &ClusterState) -> Vec<(Vec<u8>, Vec<u8>)> {
     state.records().collect()
 }
 
@@ -400,12 +407,10 @@ fn any_command() -> impl Strategy<Value = Command> {
         (0..4u8, 1..4u8).prop_map(|(parent, digest)| {
             publish((parent > 0).then_some(Digest([parent; 32])), digest)
         }),
-        (1..8u32).prop_map(|max| license(max, START * 2)),
-        (node.clone(), 1..3u128, 1..5u64, 1..100u64).prop_map(|(n, stream, seq, count)| record(
-            n,
-            stream,
-            vec![sample(seq, count)]
-        )),
+        (1..8u32).prop_map(|max| install_license(max, START * 2)),
+        (node.clone(), 1..3u128, 1..5u64, 1..100u64).prop_map(|(n, stream, seq, count)| {
+            record_samples(n, stream, vec![sample(seq, count)])
+        }),
         (node, 1..4u64).prop_map(|(n, number)| Command::AcknowledgeVersion {
             node_id: id(n),
             epoch: 1,
@@ -421,7 +426,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             command: Box::new(publish(None, digest)),
         }),
         (2..4u32).prop_map(pruning::prune),
-        ended_tokens::any_command(),
+        expired_tokens::any_command(),
         fleets::any_command(),
         (1..6u128).prop_map(|group| Command::BeginEpoch(crate::NewEpoch {
             group_id: Uuid::from_u128(group),
@@ -441,11 +446,11 @@ proptest! {
         commands in proptest::collection::vec((0..100_000u64, any_command()), 1..60),
         cut in 0..60usize,
     ) {
-        let mut whole = Group::forming();
-        let mut resumed = Group::forming();
-        for (at, (step, command)) in commands.iter().enumerate() {
-            if at == cut {
-                let loaded = ClusterState::from_records(bytes(&resumed.state));
+        let mut whole = TestCluster::forming();
+        let mut resumed = TestCluster::forming();
+        for (index, (step, command)) in commands.iter().enumerate() {
+            if index == cut {
+                let loaded = ClusterState::from_records(snapshot(&resumed.state));
                 resumed.state = loaded.expect("its own records");
             }
             whole.now += step;
@@ -453,27 +458,27 @@ proptest! {
             let (one, two) = (whole.apply(command.clone()), resumed.apply(command.clone()));
             prop_assert_eq!(one, two);
         }
-        prop_assert_eq!(bytes(&whole.state), bytes(&resumed.state));
+        prop_assert_eq!(snapshot(&whole.state), snapshot(&resumed.state));
     }
 
     #[test]
     fn changed_keys_name_every_record_that_differs(
         commands in proptest::collection::vec((0..100_000u64, any_command()), 1..40),
     ) {
-        let mut group = Group::forming();
-        let mut behind: std::collections::BTreeMap<_, _> = bytes(&group.state).into_iter().collect();
+        let mut group = TestCluster::forming();
+        let mut persisted: std::collections::BTreeMap<_, _> = snapshot(&group.state).into_iter().collect();
         for (step, command) in commands {
             group.now += step;
             group.index += 1;
             let outcome = group.state.apply(group.index, &entry(group.now, command));
             for key in outcome.changed {
                 match group.state.encode_record(&key) {
-                    Some(value) => behind.insert(key.to_bytes(), value),
-                    None => behind.remove(&key.to_bytes()),
+                    Some(value) => persisted.insert(key.to_bytes(), value),
+                    None => persisted.remove(&key.to_bytes()),
                 };
             }
-            let now: std::collections::BTreeMap<_, _> = bytes(&group.state).into_iter().collect();
-            prop_assert_eq!(&behind, &now);
+            let now: std::collections::BTreeMap<_, _> = snapshot(&group.state).into_iter().collect();
+            prop_assert_eq!(&persisted, &now);
         }
     }
 
@@ -482,8 +487,8 @@ proptest! {
         joins in proptest::collection::vec((1..12u128, any::<bool>()), 1..80),
         max in 1..6u32,
     ) {
-        let mut group = Group::begun();
-        group.done(license(max, START * 2));
+        let mut group = TestCluster::bootstrapped();
+        group.apply_ok(install_license(max, START * 2));
         for (node, leave) in joins {
             group.now += 1_000;
             if leave {

@@ -4,41 +4,41 @@ use uuid::Uuid;
 
 use super::ClusterState;
 use crate::{
-    Applied, Event, EventKind, FleetName, JudgeOptions, LogEntry, Millis, NodeRecord, Outcome,
-    RecordKey, Rejected, Topic, topic::Topics,
+    ApplyOutcome, ClusterEvent, CommandError, CommandOutput, EventKind, FleetName, JudgeOptions,
+    LogEntry, Millis, NodeRecord, RecordKey, WatchTopic, topic::TopicSet,
 };
 
 /// Newest events kept for history and for resuming the stream.
 const MAX_EVENTS: usize = 5_000;
 
 /// One entry being applied: collects what changed and what happened.
-pub(super) struct Transaction<'a> {
+pub(super) struct ApplyTransaction<'a> {
     pub(super) state: &'a mut ClusterState,
     pub(super) index: u64,
     /// The state's time, at least the entry's stamp.
     pub(super) now: Millis,
     /// What the entry says, believed or not.
-    pub(super) stamp: Millis,
-    events: Vec<Event>,
+    pub(super) entry_time_ms: Millis,
+    events: Vec<ClusterEvent>,
     changed: Vec<RecordKey>,
-    touched: Topics,
+    touched_topics: TopicSet,
     /// The caller's own part of the idempotency key that the command came under.
-    pub(super) key: Option<String>,
+    pub(super) idempotency_key: Option<String>,
     /// For the rollout that the command begins, if it does.
     pub(super) judge_options: JudgeOptions,
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> ApplyTransaction<'a> {
     pub(super) fn begin(state: &'a mut ClusterState, index: u64, entry: &LogEntry) -> Self {
         let mut tx = Self {
             now: state.meta.time_ms,
             state,
             index,
-            stamp: entry.time_ms,
+            entry_time_ms: entry.time_ms,
             events: Vec::new(),
             changed: vec![RecordKey::Meta],
-            touched: Topics::default(),
-            key: None,
+            touched_topics: TopicSet::default(),
+            idempotency_key: None,
             judge_options: JudgeOptions::default(),
         };
         tx.advance_clock(&entry.command);
@@ -46,34 +46,38 @@ impl<'a> Transaction<'a> {
     }
 
     /// The record differs, and whoever waits for its topic is to know.
-    pub(super) fn changed(&mut self, key: RecordKey) {
-        if let Some(topic) = Topic::of(&key) {
-            self.touch(topic);
+    pub(super) fn mark_changed(&mut self, key: RecordKey) {
+        if let Some(topic) = WatchTopic::for_record(&key) {
+            self.touch_topic(topic);
         }
-        self.changed_quietly(key);
+        self.mark_changed_quietly(key);
     }
 
     /// The record differs in what nobody waits for.
-    pub(super) fn changed_quietly(&mut self, key: RecordKey) {
+    pub(super) fn mark_changed_quietly(&mut self, key: RecordKey) {
         if !self.changed.contains(&key) {
             self.changed.push(key);
         }
     }
 
     /// As [`Self::changed`], for a record that no other step of this entry names.
-    pub(super) fn changed_once(&mut self, key: RecordKey) {
-        if let Some(topic) = Topic::of(&key) {
-            self.touch(topic);
+    pub(super) fn mark_changed_unique(&mut self, key: RecordKey) {
+        if let Some(topic) = WatchTopic::for_record(&key) {
+            self.touch_topic(topic);
         }
         self.changed.push(key);
     }
 
-    pub(super) fn touch(&mut self, topic: Topic) {
-        self.touched.insert(topic);
+    pub(super) fn touch_topic(&mut self, topic: WatchTopic) {
+        self.touched_topics.insert(topic);
     }
 
-    pub(super) fn event(&mut self, kind: EventKind, message: impl Into<String>) -> &mut Event {
-        self.events.push(Event {
+    pub(super) fn emit(
+        &mut self,
+        kind: EventKind,
+        message: impl Into<String>,
+    ) -> &mut ClusterEvent {
+        self.events.push(ClusterEvent {
             index: self.index,
             position: self.events.len() as u32,
             time_ms: self.now,
@@ -88,27 +92,27 @@ impl<'a> Transaction<'a> {
         &mut self.events[last]
     }
 
-    pub(super) fn finish(mut self, result: Result<Applied, Rejected>) -> Outcome {
+    pub(super) fn finish(mut self, result: Result<CommandOutput, CommandError>) -> ApplyOutcome {
         if result.is_err() {
             // A rejected command changes nothing but the time.
-            self.touched.retain(Topic::Clock);
+            self.touched_topics.retain(WatchTopic::Clock);
         }
         for event in &self.events {
             let key = (event.index, event.position);
             self.state.events.insert(key, Arc::new(event.clone()));
             self.changed.push(RecordKey::Event(key.0, key.1));
-            self.touched.insert(Topic::Events);
+            self.touched_topics.insert(WatchTopic::Events);
         }
-        let forgotten = self.forget_events();
-        for topic in Topic::ALL {
-            if self.touched.contains(topic) {
+        let has_pruned = self.prune_events();
+        for topic in WatchTopic::ALL {
+            if self.touched_topics.contains(topic) {
                 self.state.changes.modified.insert(topic, self.index);
             }
         }
-        if forgotten || self.touched != Topics::default() {
+        if has_pruned || self.touched_topics != TopicSet::default() {
             self.changed.push(RecordKey::Changes);
         }
-        Outcome {
+        ApplyOutcome {
             result,
             events: self.events,
             changed: self.changed,
@@ -116,8 +120,8 @@ impl<'a> Transaction<'a> {
     }
 
     /// Events of one index go together, so that an index from which a stream may go on is whole.
-    fn forget_events(&mut self) -> bool {
-        let mut forgotten = false;
+    fn prune_events(&mut self) -> bool {
+        let mut has_pruned = false;
         while self.state.events.len() > MAX_EVENTS {
             let Some(oldest) = self.state.events.get_min().map(|(key, _)| key.0) else {
                 break;
@@ -128,15 +132,15 @@ impl<'a> Transaction<'a> {
                 self.state.events.remove(&key);
                 self.changed.push(RecordKey::Event(key.0, key.1));
             }
-            self.state.changes.forgotten_through = oldest;
-            forgotten = true;
+            self.state.changes.events_pruned_through = oldest;
+            has_pruned = true;
         }
-        forgotten
+        has_pruned
     }
 }
 
-impl Event {
-    pub(super) fn about(&mut self, id: Uuid, name: &str) -> &mut Self {
+impl ClusterEvent {
+    pub(super) fn subject(&mut self, id: Uuid, name: &str) -> &mut Self {
         self.subject_id = Some(id);
         self.subject_name = Some(name.into());
         self
@@ -144,7 +148,7 @@ impl Event {
 
     pub(super) fn node(&mut self, node: &NodeRecord) -> &mut Self {
         self.fleet = Some(node.fleet.clone());
-        self.about(node.id.0, &node.name)
+        self.subject(node.id.0, &node.name)
     }
 
     pub(super) fn fleet(&mut self, fleet: &FleetName) -> &mut Self {

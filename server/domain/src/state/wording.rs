@@ -2,19 +2,19 @@
 
 use super::ClusterState;
 
-const PLAIN_LEVEL: u32 = 11;
+const REWORDED_LEVEL: u32 = 11;
 
 impl ClusterState {
     /// `text`, or what the first release stores while one of its managers may be in the group.
-    pub(super) fn worded<T>(&self, text: T, released: T) -> T {
-        match self.meta.feature_level >= PLAIN_LEVEL {
+    pub(super) fn text_for_level<T>(&self, text: T, legacy_text: T) -> T {
+        match self.meta.feature_level >= REWORDED_LEVEL {
             true => text,
-            false => released,
+            false => legacy_text,
         }
     }
 
-    pub(super) fn nodes_worded(&self, count: u32) -> String {
-        self.worded(plural(count, "node"), format!("{count} node(s)"))
+    pub(super) fn format_node_count(&self, count: u32) -> String {
+        self.text_for_level(plural(count, "node"), format!("{count} node(s)"))
     }
 }
 

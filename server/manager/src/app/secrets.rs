@@ -1,7 +1,7 @@
 //! Where a starting manager gets the group's secrets from.
 
 use anyhow::Context;
-use krakend_domain::CertificateLife;
+use krakend_domain::CertificateLifetime;
 
 use crate::{
     exit::WrongSettings,
@@ -10,8 +10,8 @@ use crate::{
 };
 
 pub fn open_trust(settings: &Settings) -> anyhow::Result<Trust> {
-    let life = CertificateLife {
-        life_ms: settings.certificate_life_ms,
+    let life = CertificateLifetime {
+        lifetime_ms: settings.certificate_life_ms,
     };
     if let Some(secrets) = secrets_of_environment()? {
         return Trust::new(secrets, None, life);

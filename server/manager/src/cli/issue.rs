@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use krakend_cli::{Output, commands, output::say, tables};
-use krakend_domain::Claims;
+use krakend_domain::LicenseClaims;
 use krakend_log::tell;
 
 use crate::{
@@ -119,7 +119,7 @@ impl Issue {
             );
         }
         let license = License {
-            claims: Claims {
+            claims: LicenseClaims {
                 subscriber: self.subscriber,
                 level: self.level,
                 max_nodes: self.max_nodes,

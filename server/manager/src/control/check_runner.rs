@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_domain::{
-    CheckOutcome, CheckResult, ClusterState, ExternalCheck, Millis, Phase, Rollout,
+    CheckOutcome, CheckResult, ClusterState, ExternalCheck, Millis, Rollout, RolloutPhase,
 };
 use tokio::task::JoinSet;
 
@@ -39,7 +39,10 @@ impl CheckRunner {
     /// Collects results, and sends the requests that are due.
     pub fn poll(&mut self, state: &ClusterState, rollout: &Rollout, now: Millis) {
         let checks = &state.fleet_judge(&rollout.fleet).checks;
-        let is_in_window = matches!(rollout.phase, Phase::Verifying | Phase::AwaitingApproval);
+        let is_in_window = matches!(
+            rollout.phase,
+            RolloutPhase::Verifying | RolloutPhase::AwaitingApproval
+        );
         if !is_in_window || *checks != self.checks {
             *self = Self::default();
         }
@@ -58,8 +61,8 @@ impl CheckRunner {
         let window_end_ms = rollout.since_ms + verify_ms;
         for (name, check) in checks {
             let is_due = self.results.get(name).is_none_or(|last| {
-                now >= last.asked_ms + interval_ms
-                    || (last.asked_ms < window_end_ms && now >= window_end_ms)
+                now >= last.requested_ms + interval_ms
+                    || (last.requested_ms < window_end_ms && now >= window_end_ms)
             });
             let context = is_due.then(|| CheckContext::of(name, rollout, now));
             if let Some(context) = context.filter(|it| !external_check::is_premature(check, it))

@@ -23,5 +23,5 @@ pub fn reports(control: &Control, state: &ClusterState) -> Vec<Command> {
         .map(|reading| (reading.id, reading.ahead_ms))
         .collect();
     readings.insert(control.group.identity().manager_id, 0);
-    plan_clock_reports(&readings, &voters, state.clocks_off())
+    plan_clock_reports(&readings, &voters, state.skewed_clocks())
 }

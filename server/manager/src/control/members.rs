@@ -7,7 +7,7 @@ use std::{
 };
 
 use krakend_domain::{
-    Command, GroupObservation, ManagerChange, ManagerObservation, ManagerStep, plan_managers,
+    Command, GroupObservation, ManagerChange, ManagerObservation, MembershipStep, plan_managers,
 };
 use krakend_raft::{CHANGE_WITHIN, ChangeError, GroupStatus, ManagerNode, MemberStatus};
 use tokio::task::JoinHandle;
@@ -160,21 +160,21 @@ fn new_node(member: &MemberStatus, told: Option<ManagerNode>) -> Option<ManagerN
     (newest != member.node && !member.is_move_unverified).then_some(newest)
 }
 
-async fn execute(control: Arc<Control>, step: ManagerStep, members: Vec<MemberStatus>) {
+async fn execute(control: Arc<Control>, step: MembershipStep, members: Vec<MemberStatus>) {
     let find = |id: Uuid| members.iter().find(|it| it.id == id);
     let name = |id: Uuid| find(id).map_or_else(|| id.to_string(), |it| it.node.name.clone());
     let deadline = Instant::now() + CHANGE_WITHIN;
     let (done, told) = match step {
-        ManagerStep::FinishJoint => {
+        MembershipStep::FinishJoint => {
             tracing::warn!("finishing a change of voters that was left half done");
             (control.group.finish_joint().await, None)
         }
-        ManagerStep::Promote(id) => {
+        MembershipStep::Promote(id) => {
             tracing::info!("{} has caught up: promoting it to voter", name(id));
             let told = (id, ManagerChange::Promoted, "caught up and stable".into());
             (control.group.promote(id, deadline).await, Some(told))
         }
-        ManagerStep::Move(id) => {
+        MembershipStep::Move(id) => {
             let told = control.group.stale().state.manager(id).map(node_of);
             let Some(node) = find(id).and_then(|member| new_node(member, told)) else {
                 return;
@@ -183,7 +183,7 @@ async fn execute(control: Arc<Control>, step: ManagerStep, members: Vec<MemberSt
             let told = (id, ManagerChange::Moved, node.raft_address.clone());
             (control.group.move_member(id, node).await, Some(told))
         }
-        ManagerStep::Remove { id, reason } => {
+        MembershipStep::Remove { id, reason } => {
             tracing::warn!("removing {}: {reason}", name(id));
             let told = (id, ManagerChange::Removed, reason);
             (control.group.remove(id, deadline).await, Some(told))

@@ -155,7 +155,7 @@ async fn lead(control: &Arc<Control>, term: u64, seeds: &mut Seeds) {
         let observed = observer.observe(control, &view.state);
         let now_ms = clock::decide_ms(&view.state);
         let mut steps = plan_life_cycle(&view.state, &observed, now_ms, &settings);
-        if view.state.is_license_news(now_ms) {
+        if view.state.has_unreported_license_change(now_ms) {
             steps.push(Command::Tick);
         }
         steps.extend(clocks::reports(control, &view.state));
@@ -250,7 +250,7 @@ fn first_token(held: &Held, group_id: uuid::Uuid) -> TokenRecord {
     TokenRecord {
         id: group_id,
         name: "admin".into(),
-        role: krakend_domain::Role::Admin,
+        role: krakend_domain::TokenRole::Admin,
         sha256: krakend_domain::Digest(sha2::Sha256::digest(text.as_bytes()).into()),
         created_by: "bootstrap".into(),
         expires_ms: None,

@@ -4,7 +4,7 @@ use std::{
 };
 
 use krakend_domain::{
-    ClusterState, FlapHistory, GossipView, Millis, NodeId, NodeState, Observation,
+    ClusterState, FlapHistory, GossipLiveness, Millis, NodeId, NodeLiveness, NodeState,
 };
 use krakend_gossip::MemberState;
 
@@ -44,7 +44,7 @@ struct Look {
     state: NodeState,
     since_ms: Millis,
     session: bool,
-    gossip: GossipView,
+    gossip: GossipLiveness,
     /// What gossip calls a goodbye was one for good.
     left_for_good: bool,
     /// When the newest question was asked in gossip that it has answered.
@@ -65,7 +65,7 @@ impl Observer {
         &mut self,
         control: &Control,
         state: &ClusterState,
-    ) -> BTreeMap<NodeId, Observation> {
+    ) -> BTreeMap<NodeId, NodeLiveness> {
         let gossip: HashMap<_, _> = control
             .gossip
             .members()
@@ -83,8 +83,8 @@ impl Observer {
                 state: node.state,
                 since_ms: node.state_since_ms,
                 session: control.sessions.is_live(node.id),
-                gossip: gossip.unwrap_or(GossipView::Unknown),
-                left_for_good: gossip == Some(GossipView::Left)
+                gossip: gossip.unwrap_or(GossipLiveness::Unknown),
+                left_for_good: gossip == Some(GossipLiveness::Left)
                     && control.gossip.has_left_for_good(node.id.0),
                 answered: unreachable
                     .then(|| control.gossip.answered(node.id.0))
@@ -107,23 +107,23 @@ impl Observer {
 
 impl Look {
     /// Gossip holds it for alive, perhaps since before it became unreachable. A suspect is asked by those who suspect it.
-    fn is_doubtful(&self, observation: &Observation) -> bool {
+    fn is_doubtful(&self, observation: &NodeLiveness) -> bool {
         self.state == NodeState::Unreachable
-            && self.gossip == GossipView::Alive
+            && self.gossip == GossipLiveness::Alive
             && !self.session
-            && !observation.answered
+            && !observation.responded
     }
 
     /// It is gone without a word, as far as this manager knows. Others may have heard its goodbye while this one did not run, or
     /// was cut off.
     fn is_missed(&self) -> bool {
-        let silent = matches!(self.gossip, GossipView::Unknown | GossipView::Down);
+        let silent = matches!(self.gossip, GossipLiveness::Unknown | GossipLiveness::Down);
         silent && !self.session && self.state != NodeState::Removed
     }
 }
 
 impl Seen {
-    fn observe(&mut self, look: Look, (now, since): (Instant, Instant)) -> Observation {
+    fn observe(&mut self, look: Look, (now, since): (Instant, Instant)) -> NodeLiveness {
         let Look {
             state,
             since_ms,
@@ -134,7 +134,7 @@ impl Seen {
         } = look;
         let ms = |from: Instant, to: Instant| to.saturating_duration_since(from).as_millis() as u64;
         if self.state.replace(state) == Some(NodeState::Active) && state == NodeState::Unreachable {
-            self.flaps.note(ms(since, now));
+            self.flaps.record(ms(since, now));
         }
         self.unreachable = match state {
             NodeState::Unreachable => Some(self.unreachable.unwrap_or(now)),
@@ -152,14 +152,14 @@ impl Seen {
         if session || alive {
             self.alive = Some(now);
         }
-        let goodbye = matches!(gossip, GossipView::Left | GossipView::Withdrawn);
+        let goodbye = matches!(gossip, GossipLiveness::Left | GossipLiveness::Withdrawn);
         // Its first session may be over before anybody looks: then the state tells that it has come back.
         let before_ms = self.since_ms.replace(since_ms);
         let returned = state == NodeState::Active && before_ms.is_some_and(|it| it != since_ms);
         self.outlived_goodbye = goodbye && (session || returned || self.outlived_goodbye);
         // Between its first session and its place in gossip it has neither for a moment.
-        if gossip == GossipView::Withdrawn && self.outlived_goodbye {
-            gossip = GossipView::Unknown;
+        if gossip == GossipLiveness::Withdrawn && self.outlived_goodbye {
+            gossip = GossipLiveness::Unknown;
         }
         self.blocked = match session && !gossip.is_alive() {
             true => Some(self.blocked.unwrap_or(now)),
@@ -167,27 +167,27 @@ impl Seen {
         };
         let silent_ms = ms(self.alive.unwrap_or(since), now);
         let news = self.alive.is_some() || silent_ms >= OLD_GOODBYE_MS;
-        Observation {
-            session,
+        NodeLiveness {
+            has_session: session,
             gossip,
             silent_ms,
-            seen: self.alive.is_some(),
-            left: gossip == GossipView::Left && !self.outlived_goodbye && news,
-            left_for_good,
-            answered,
+            ever_seen: self.alive.is_some(),
+            left: gossip == GossipLiveness::Left && !self.outlived_goodbye && news,
+            left_permanently: left_for_good,
+            responded: answered,
             blocked_ms: self.blocked.map_or(0, |from| ms(from, now)),
             flaps: self.flaps.count(ms(since, now)),
         }
     }
 }
 
-fn view(state: MemberState) -> GossipView {
+fn view(state: MemberState) -> GossipLiveness {
     match state {
-        MemberState::Alive => GossipView::Alive,
-        MemberState::Suspect => GossipView::Suspect,
-        MemberState::Down => GossipView::Down,
-        MemberState::Left => GossipView::Left,
-        MemberState::Withdrawn => GossipView::Withdrawn,
+        MemberState::Alive => GossipLiveness::Alive,
+        MemberState::Suspect => GossipLiveness::Suspect,
+        MemberState::Down => GossipLiveness::Down,
+        MemberState::Left => GossipLiveness::Left,
+        MemberState::Withdrawn => GossipLiveness::Withdrawn,
     }
 }
 
@@ -223,7 +223,7 @@ mod tests {
             }
         }
 
-        fn after(&mut self, ms: u64, session: bool, gossip: GossipView) -> Observation {
+        fn after(&mut self, ms: u64, session: bool, gossip: GossipLiveness) -> NodeLiveness {
             self.now += Duration::from_millis(ms);
             let look = Look {
                 state: self.state,
@@ -248,7 +248,7 @@ mod tests {
             state: NodeState::Active,
             since_ms: 0,
             session: false,
-            gossip: GossipView::Unknown,
+            gossip: GossipLiveness::Unknown,
             left_for_good: false,
             answered: None,
         };
@@ -265,11 +265,11 @@ mod tests {
                 ..gone
             },
             Look {
-                gossip: GossipView::Left,
+                gossip: GossipLiveness::Left,
                 ..gone
             },
             Look {
-                gossip: GossipView::Alive,
+                gossip: GossipLiveness::Alive,
                 ..gone
             },
         ];
@@ -280,64 +280,64 @@ mod tests {
     fn a_new_leader_does_not_take_its_old_gossip_for_a_sign_of_life() {
         let mut watch = Watch::of(NodeState::Unreachable);
         watch.answers();
-        let stale = watch.after(10, false, GossipView::Alive);
-        assert!(!stale.answered && !stale.seen, "asked before it led");
-        let stale = watch.after(9_990, false, GossipView::Alive);
+        let stale = watch.after(10, false, GossipLiveness::Alive);
+        assert!(!stale.responded && !stale.ever_seen, "asked before it led");
+        let stale = watch.after(9_990, false, GossipLiveness::Alive);
         assert_eq!(stale.silent_ms, 10_000);
         watch.answers();
-        assert!(watch.after(100, false, GossipView::Alive).answered);
+        assert!(watch.after(100, false, GossipLiveness::Alive).responded);
     }
 
     #[test]
     fn what_was_answered_before_it_became_unreachable_counts_no_more() {
         let mut watch = Watch::of(NodeState::Unreachable);
-        watch.after(10, false, GossipView::Down);
+        watch.after(10, false, GossipLiveness::Down);
         watch.answers();
-        assert!(watch.after(10, false, GossipView::Alive).answered);
+        assert!(watch.after(10, false, GossipLiveness::Alive).responded);
         watch.state = NodeState::Active;
-        assert!(!watch.after(10, false, GossipView::Alive).answered);
+        assert!(!watch.after(10, false, GossipLiveness::Alive).responded);
         watch.state = NodeState::Unreachable;
-        assert!(!watch.after(10, false, GossipView::Suspect).answered);
+        assert!(!watch.after(10, false, GossipLiveness::Suspect).responded);
     }
 
     #[test]
     fn a_withdrawal_that_the_node_outlived_is_told_as_silence() {
         let mut watch = Watch::new();
-        watch.after(10, false, GossipView::Alive);
-        let gone = watch.after(10, false, GossipView::Withdrawn);
-        assert_eq!(gone.gossip, GossipView::Withdrawn);
-        watch.after(10, true, GossipView::Withdrawn);
-        let silent = watch.after(10, false, GossipView::Withdrawn);
-        assert_eq!(silent.gossip, GossipView::Unknown);
+        watch.after(10, false, GossipLiveness::Alive);
+        let gone = watch.after(10, false, GossipLiveness::Withdrawn);
+        assert_eq!(gone.gossip, GossipLiveness::Withdrawn);
+        watch.after(10, true, GossipLiveness::Withdrawn);
+        let silent = watch.after(10, false, GossipLiveness::Withdrawn);
+        assert_eq!(silent.gossip, GossipLiveness::Unknown);
     }
 
     #[test]
     fn a_goodbye_counts_at_once_for_who_saw_it_alive() {
         let mut watch = Watch::new();
-        assert!(watch.after(10, false, GossipView::Alive).seen);
-        assert!(watch.after(10, false, GossipView::Left).left);
+        assert!(watch.after(10, false, GossipLiveness::Alive).ever_seen);
+        assert!(watch.after(10, false, GossipLiveness::Left).left);
     }
 
     #[test]
     fn a_goodbye_from_before_this_leader_waits_for_the_session() {
         let mut watch = Watch::new();
-        assert!(!watch.after(4_999, false, GossipView::Left).left);
-        assert!(watch.after(1, false, GossipView::Left).left);
+        assert!(!watch.after(4_999, false, GossipLiveness::Left).left);
+        assert!(watch.after(1, false, GossipLiveness::Left).left);
     }
 
     #[test]
     fn a_goodbye_that_the_node_outlived_never_counts_again() {
         let mut watch = Watch::new();
-        assert!(!watch.after(10, true, GossipView::Left).left);
-        let silent = watch.after(60_000, false, GossipView::Left);
+        assert!(!watch.after(10, true, GossipLiveness::Left).left);
+        let silent = watch.after(60_000, false, GossipLiveness::Left);
         assert!(
             !silent.left,
             "its UDP is blocked, and now its session is gone"
         );
         assert_eq!(silent.silent_ms, 60_000);
-        watch.after(10, false, GossipView::Alive);
+        watch.after(10, false, GossipLiveness::Alive);
         assert!(
-            watch.after(10, false, GossipView::Left).left,
+            watch.after(10, false, GossipLiveness::Left).left,
             "a new one does"
         );
     }
@@ -345,24 +345,27 @@ mod tests {
     #[test]
     fn a_goodbye_does_not_count_for_who_came_back_between_two_looks() {
         let mut watch = Watch::new();
-        watch.after(10, false, GossipView::Alive);
-        assert!(watch.after(10, false, GossipView::Left).left);
+        watch.after(10, false, GossipLiveness::Alive);
+        assert!(watch.after(10, false, GossipLiveness::Left).left);
         (watch.state, watch.since_ms) = (NodeState::Removed, 1);
-        watch.after(250, false, GossipView::Left);
+        watch.after(250, false, GossipLiveness::Left);
         // It has got its lease, and is on its way into gossip.
         (watch.state, watch.since_ms) = (NodeState::Active, 2);
-        assert!(!watch.after(250, false, GossipView::Left).left);
-        assert!(!watch.after(250, false, GossipView::Left).left);
-        watch.after(250, true, GossipView::Alive);
-        assert!(watch.after(250, false, GossipView::Left).left);
+        assert!(!watch.after(250, false, GossipLiveness::Left).left);
+        assert!(!watch.after(250, false, GossipLiveness::Left).left);
+        watch.after(250, true, GossipLiveness::Alive);
+        assert!(watch.after(250, false, GossipLiveness::Left).left);
     }
 
     #[test]
     fn blocked_gossip_is_timed_while_the_session_lasts() {
         let mut watch = Watch::new();
-        assert_eq!(watch.after(0, true, GossipView::Down).blocked_ms, 0);
-        assert_eq!(watch.after(700, true, GossipView::Unknown).blocked_ms, 700);
-        assert_eq!(watch.after(1, false, GossipView::Down).blocked_ms, 0);
-        assert_eq!(watch.after(1, true, GossipView::Alive).blocked_ms, 0);
+        assert_eq!(watch.after(0, true, GossipLiveness::Down).blocked_ms, 0);
+        assert_eq!(
+            watch.after(700, true, GossipLiveness::Unknown).blocked_ms,
+            700
+        );
+        assert_eq!(watch.after(1, false, GossipLiveness::Down).blocked_ms, 0);
+        assert_eq!(watch.after(1, true, GossipLiveness::Alive).blocked_ms, 0);
     }
 }

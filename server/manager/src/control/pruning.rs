@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use krakend_domain::{ClusterState, Command, Topic};
+use krakend_domain::{ClusterState, Command, WatchTopic};
 
 /// A node that leaves an old version behind publishes nothing, so there is a look now and then as well.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ pub struct Pruner {
 impl Pruner {
     /// What is due.
     pub fn due(&mut self, state: &ClusterState, keep: u32, now: Instant) -> Vec<Command> {
-        let modified = state.modified(Topic::Versions);
+        let modified = state.modified_index(WatchTopic::Versions);
         let known = self.looked.is_some_and(|(index, at)| {
             index == modified && now.saturating_duration_since(at) < LOOK_AGAIN
         });

@@ -7,8 +7,9 @@ use std::{
 };
 
 use krakend_domain::{
-    Change, ClusterState, Command, Evidence, FleetName, History, Impact, Judgement, Member, Millis,
-    NodeId, NodeState, Phase, Rollout, Seen, Step, Topic, VersionRecord, next_step,
+    BatchMember, ChangeImpact, ClusterState, Command, FleetName, Millis, NodeId, NodeState,
+    Observations, Rollout, RolloutChange, RolloutEvidence, RolloutJudgement, RolloutPhase,
+    RolloutStep, TrafficHistory, VersionRecord, WatchTopic, next_step,
 };
 use tokio::task::JoinSet;
 
@@ -27,13 +28,13 @@ const PREPARING_AT_ONCE: usize = 64;
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
 /// Compares the documents of the serving version and the new one.
-pub type ReadImpact = fn(&VersionRecord, &VersionRecord, Change) -> Impact;
+pub type ReadImpact = fn(&VersionRecord, &VersionRecord, RolloutChange) -> ChangeImpact;
 
 /// Runs until the manager stops.
 pub async fn drive_rollouts(port: Arc<NodePort>, read_impact: ReadImpact) -> anyhow::Result<()> {
     let me = port.group.identity().manager_id;
     let mut leadership = port.group.leadership();
-    let mut fleets = port.watch.receiver(Topic::Fleets);
+    let mut fleets = port.watch.receiver(WatchTopic::Fleets);
     let mut term: Option<Term> = None;
     loop {
         port.sessions.rollouts.documents.tidy();
@@ -83,10 +84,10 @@ struct Driver {
     answers: JoinSet<(NodeId, Result<Option<String>, String>)>,
     /// Nodes whose trouble with the preparation is in the log.
     told: BTreeSet<NodeId>,
-    impact: Option<Impact>,
-    history: History,
+    impact: Option<ChangeImpact>,
+    history: TrafficHistory,
     checks: CheckRunner,
-    judgement: Option<Judgement>,
+    judgement: Option<RolloutJudgement>,
 }
 
 impl Term {
@@ -95,7 +96,7 @@ impl Term {
             .fleets()
             .filter_map(|it| state.latest_rollout(&it.name));
         let live: Vec<_> = latest
-            .filter(|it| !it.is_over() || it.is_watched())
+            .filter(|it| !it.is_finished() || it.is_watched())
             .collect();
         let mut before = std::mem::take(&mut self.drivers);
         port.sessions.rollouts.evidence().retain(|fleet, evidence| {
@@ -108,7 +109,7 @@ impl Term {
             driver.prepare(port, state, rollout);
             self.judge(&mut driver, port, state, rollout).await;
             driver.checks.poll(state, rollout, clock::decide_ms(state));
-            let seen = Seen {
+            let seen = Observations {
                 checks: driver.checks.results(),
                 prepared: &driver.prepared,
                 judgement: driver.judgement.as_ref(),
@@ -138,10 +139,10 @@ impl Term {
             let mut all = port.sessions.rollouts.evidence();
             let evidence = all.entry(rollout.fleet.clone()).or_insert_with(|| {
                 driver.judgement = None;
-                Evidence::begin(state, rollout, self.since_ms)
+                RolloutEvidence::new(state, rollout, self.since_ms)
             });
             let now = clock::decide_ms(state);
-            evidence.admit(state, rollout, now);
+            evidence.track_new_nodes(state, rollout, now);
             if !evidence.advance(state, now) {
                 return;
             }
@@ -155,7 +156,7 @@ impl Term {
             let impact = impact.unwrap_or_else(|| {
                 let version = |number| state.version(&rollout.fleet, number);
                 let both = version(rollout.from).zip(version(rollout.version));
-                both.map_or_else(Impact::default, |(old, new)| {
+                both.map_or_else(ChangeImpact::default, |(old, new)| {
                     read_impact(old, new, rollout.change)
                 })
             });
@@ -173,9 +174,9 @@ impl Term {
         });
     }
 
-    async fn take(&self, port: &NodePort, rollout: &Rollout, step: Step) {
+    async fn take(&self, port: &NodePort, rollout: &Rollout, step: RolloutStep) {
         let failure = match step.without_details() {
-            Step::Fail(reason, _) => Some(reason.to_string()),
+            RolloutStep::Fail(reason, _) => Some(reason.to_string()),
             _ => None,
         };
         let command = Command::AdvanceRollout {
@@ -204,7 +205,7 @@ impl Term {
 impl Driver {
     /// Collects the answers to the preparation, and asks whoever has given none.
     fn prepare(&mut self, port: &Arc<NodePort>, state: &ClusterState, rollout: &Arc<Rollout>) {
-        if !rollout.is_under_way() {
+        if !rollout.is_in_progress() {
             return;
         }
         while let Some(Ok((id, answer))) = self.answers.try_join_next() {
@@ -223,8 +224,9 @@ impl Driver {
                 .node(id)
                 .is_some_and(|it| it.state == NodeState::Active)
         };
-        let needs_it = |member: &&Member| {
-            rollout.phase == Phase::Preparing || rollout.needs_late_preparation(state, member)
+        let needs_it = |member: &&BatchMember| {
+            rollout.phase == RolloutPhase::Preparing
+                || rollout.needs_late_preparation(state, member)
         };
         for id in rollout.members().filter(needs_it).map(|it| it.id) {
             let is_due = !self.prepared.contains_key(&id) && is_active(id);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use krakend_api::Alarm;
-use krakend_domain::{TROUBLE_LEVEL, Trouble, TroubleWatch};
+use krakend_domain::{ClusterIncident, INCIDENT_LEVEL, IncidentTracker};
 use krakend_raft::{GroupHandle, MemberStatus, StateView};
 use tokio_util::sync::CancellationToken;
 
@@ -41,15 +41,15 @@ pub async fn report_troubles(
 ) -> anyhow::Result<()> {
     let began = Instant::now();
     let me = group.identity().manager_id;
-    let mut watch = TroubleWatch::default();
+    let mut watch = IncidentTracker::default();
     loop {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
             () = stop.cancelled() => return Ok(()),
         }
         let view = group.stale();
-        if view.leader != Some(me) || view.state.meta().feature_level < TROUBLE_LEVEL {
-            watch = TroubleWatch::default();
+        if view.leader != Some(me) || view.state.meta().feature_level < INCIDENT_LEVEL {
+            watch = IncidentTracker::default();
             continue;
         }
         let (term, find) = (view.term, alarms.clone());
@@ -69,9 +69,14 @@ pub async fn report_troubles(
     }
 }
 
-fn troubles(alarms: Vec<Alarm>, members: &[MemberStatus]) -> BTreeMap<Trouble, String> {
+fn troubles(alarms: Vec<Alarm>, members: &[MemberStatus]) -> BTreeMap<ClusterIncident, String> {
     let silent = members.iter().filter(|it| it.reachable != Some(true));
-    let silent = silent.map(|it| (Trouble::SilentManager(it.id), "no heartbeat".into()));
+    let silent = silent.map(|it| {
+        (
+            ClusterIncident::UnreachableManager(it.id),
+            "no heartbeat".into(),
+        )
+    });
     let mut present: BTreeMap<_, String> = silent.collect();
     for Alarm {
         kind,
@@ -82,7 +87,7 @@ fn troubles(alarms: Vec<Alarm>, members: &[MemberStatus]) -> BTreeMap<Trouble, S
     {
         if !HAVE_EVENTS.contains(&kind.as_str()) {
             let fleet = fleet.and_then(|name| name.parse().ok());
-            let first = present.entry(Trouble::Alarm { kind, fleet });
+            let first = present.entry(ClusterIncident::Alarm { kind, fleet });
             first.or_insert_with(|| message.chars().take(MAX_MESSAGE_CHARS).collect());
         }
     }

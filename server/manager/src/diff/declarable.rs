@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use krakend_api::DeclarableChange;
 use krakend_domain::FindingKind::{self, ClientErrors, Errors, RejectionsGone, Removed};
-use krakend_domain::{EndpointPattern, Expectation};
+use krakend_domain::{EndpointPattern, ExpectedFinding};
 use serde_json::Value;
 
 use super::impact::{NormalizedDocument, backends};
@@ -57,7 +57,7 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
         let name = endpoint
             .as_ref()
             .map_or("the service".into(), ToString::to_string);
-        let expect = Expectation { kind, endpoint }.to_string();
+        let expect = ExpectedFinding { kind, endpoint }.to_string();
         match found.last_mut().filter(|it| it.expect == expect) {
             Some(same) => same.description += &format!(" and {what}"),
             None => found.push(DeclarableChange {

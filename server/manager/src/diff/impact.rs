@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use krakend_bundle::{KEY, for_each_file, has_reference};
 use krakend_document::shorten_namespaces;
-use krakend_domain::{Change, EndpointImpact, Impact};
+use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::{NO_ROUTE, as_krakend_reads};
 use serde_json::{Map, Value, json};
 
@@ -103,18 +103,18 @@ impl NormalizedDocument {
     }
 }
 
-pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
+pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
     let has_other_variables = old[KEY]["variables"] != new[KEY]["variables"];
     let (old, new) = (NormalizedDocument::of(old), NormalizedDocument::of(new));
     // A restart reads secrets, files and the binary anew.
-    let is_unknown = change != Change::Version || old.is_preview || new.is_preview;
+    let is_unknown = change != RolloutChange::Version || old.is_preview || new.is_preview;
     let differs = |old: &Value, new: &Value| !equal(old, new) || depends_on_node(new);
     let access_differs = |old, new| differs(&access_checks(old), &access_checks(new));
     let limits_differ = |old, new| {
         let (old, new) = (limits(old), limits(new));
         // Another engine may lack a limit. It refills all quotas too, which hides that for those with a long period.
-        let may_be_lost =
-            matches!(change, Change::Gateway(_)) && new.iter().any(|it| it.get("every").is_none());
+        let may_be_lost = matches!(change, RolloutChange::Gateway(_))
+            && new.iter().any(|it| it.get("every").is_none());
         let (old, new) = (Value::from(old), Value::from(new));
         !equal(&old, &new) || may_be_lost || (has_other_variables && depends_on_node(&new))
     };
@@ -157,7 +157,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     for (&key, predecessor) in &predecessors {
         if let Predecessor::Renamed(former) = *predecessor {
             let alias = EndpointImpact {
-                also_counts_for: Some(key.0.clone()),
+                alias_path: Some(key.0.clone()),
                 ..EndpointImpact::default()
             };
             let change = between(&old.endpoints[former], &new.endpoints[key]);
@@ -168,7 +168,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
         if let Predecessor::Shadowed(former) = *predecessor {
             let change = between(&old.endpoints[former], &new.endpoints[key]);
             let wider = renamed(&predecessors, former);
-            impacts.entry(key.clone()).or_default().also_counts_for = Some(wider.0.clone());
+            impacts.entry(key.clone()).or_default().alias_path = Some(wider.0.clone());
             let wider = impacts.entry(wider.clone()).or_default();
             wider.is_changed = true;
             wider.is_shadowed = true;
@@ -179,7 +179,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     for (removed, key) in successors(&old.endpoints, &new.endpoints) {
         let change = between(&old.endpoints[removed], &new.endpoints[key]);
         let of_removed = impacts.entry(removed.clone()).or_default();
-        of_removed.also_counts_for = Some(key.0.clone());
+        of_removed.alias_path = Some(key.0.clone());
         of_removed.is_replaced = !old.endpoints.contains_key(key)
             && !matches!(predecessors.get(key), Some(Predecessor::Renamed(_)));
         let wider = impacts.entry(key.clone()).or_default();
@@ -191,7 +191,7 @@ pub fn impact(old: &Value, new: &Value, change: Change) -> Impact {
     }
     let unrouted = unrouted_impact(&old.root, &new.root, has_other_variables);
     impacts.insert((NO_ROUTE.into(), String::new()), unrouted);
-    Impact(impacts)
+    ChangeImpact(impacts)
 }
 
 /// Scanners cause 404s and failed handshakes at any time, so these count only where a setting that could cause them has changed.
@@ -307,7 +307,7 @@ mod tests {
     }
 
     /// Whether the endpoint, its access and its limit count as changed.
-    fn flags(old: &Value, new: &Value, change: Change) -> [bool; 3] {
+    fn flags(old: &Value, new: &Value, change: RolloutChange) -> [bool; 3] {
         let impact = &impact(old, new, change).0[&("/a/{id}".into(), "GET".into())];
         [
             impact.is_changed,
@@ -321,7 +321,7 @@ mod tests {
         for (key, expected) in [("timeout", false), ("input_headers", true)] {
             let mut new = document();
             new["endpoints"][0][key] = json!("x");
-            let impacts = impact(&document(), &new, Change::Version).0;
+            let impacts = impact(&document(), &new, RolloutChange::Version).0;
             assert_eq!(impacts.values().any(|it| it.forwarding_changed), expected);
         }
     }
@@ -363,7 +363,11 @@ mod tests {
         for (edit, expected) in edits {
             let mut new = document();
             edit(&mut new);
-            assert_eq!(flags(&document(), &new, Change::Version), expected, "{new}");
+            assert_eq!(
+                flags(&document(), &new, RolloutChange::Version),
+                expected,
+                "{new}"
+            );
         }
     }
 
@@ -385,7 +389,7 @@ mod tests {
             ),
             (json!({"tls": {"enable_mtls": true}}), [false, true]),
         ] {
-            let found = impact(&document(), &new, Change::Version).0;
+            let found = impact(&document(), &new, RolloutChange::Version).0;
             let found = &found[&(NO_ROUTE.into(), String::new())];
             assert_eq!(
                 [found.is_changed, found.listener_changed],
@@ -398,15 +402,18 @@ mod tests {
     #[test]
     fn what_only_the_nodes_know_counts_as_changed() {
         let same = document();
-        assert_eq!(flags(&same, &same, Change::Restart), [true, true, false]);
         assert_eq!(
-            flags(&same, &same, Change::Gateway(GatewayKind::Krakend)),
+            flags(&same, &same, RolloutChange::Restart),
+            [true, true, false]
+        );
+        assert_eq!(
+            flags(&same, &same, RolloutChange::Gateway(GatewayKind::Krakend)),
             [true; 3]
         );
         let mut unbundled = document();
         unbundled[KEY] = json!({});
         assert_eq!(
-            flags(&unbundled, &unbundled, Change::Version),
+            flags(&unbundled, &unbundled, RolloutChange::Version),
             [true, true, false]
         );
     }
@@ -429,9 +436,9 @@ mod tests {
         ] {
             let mut new = document();
             new["endpoints"] = paths;
-            let found = impact(&old, &new, Change::Version).0;
+            let found = impact(&old, &new, RolloutChange::Version).0;
             let of = |path: &str| &found[&(path.into(), "GET".into())];
-            assert_eq!(of(counted).also_counts_for.as_deref(), Some(judged));
+            assert_eq!(of(counted).alias_path.as_deref(), Some(judged));
             assert!(of(judged).access_changed && !of(judged).is_added && !of(counted).is_removed);
         }
     }
@@ -444,9 +451,9 @@ mod tests {
             json!({"endpoints": [wider, fixed]}),
             json!({"endpoints": [wider]}),
         );
-        let found = impact(&old, &new, Change::Version).0;
+        let found = impact(&old, &new, RolloutChange::Version).0;
         let of = |path: &str| &found[&(path.into(), "GET".into())];
-        assert_eq!(of("/a/all").also_counts_for.as_deref(), Some("/a/{id}"));
+        assert_eq!(of("/a/all").alias_path.as_deref(), Some("/a/{id}"));
         assert!(of("/a/all").is_removed && of("/a/{id}").access_changed);
         assert_eq!(of("/a/{id}").former_backends, ["/all"]);
     }
@@ -455,7 +462,7 @@ mod tests {
     fn a_moved_backend_is_named_in_both_versions() {
         let mut new = document();
         new["endpoints"][0]["backend"][0]["url_pattern"] = json!("/v2/{id}");
-        let found = impact(&document(), &new, Change::Version).0;
+        let found = impact(&document(), &new, RolloutChange::Version).0;
         let found = &found[&("/a/{id}".into(), "GET".into())];
         assert_eq!(found.former_backends, ["/a/{id}"]);
         assert_eq!(found.added_backends, ["/v2/{id}"]);
@@ -482,7 +489,7 @@ mod tests {
             let found = impact(
                 &json!({}),
                 &json!({"endpoints": [endpoint]}),
-                Change::Version,
+                RolloutChange::Version,
             );
             let found = &found.0[&("/a".into(), "GET".into())];
             assert_eq!(found.mirrors_backend_status, expected, "{endpoint}");

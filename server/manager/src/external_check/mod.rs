@@ -61,7 +61,7 @@ impl CheckContext {
             rollout: rollout.id,
             version: rollout.version,
             from_version: rollout.from,
-            batch: rollout.at + 1,
+            batch: rollout.batch_index + 1,
             window_s: now.saturating_sub(switched_ms.unwrap_or(rollout.since_ms)) / 1_000,
             new_nodes: names(true),
             old_nodes: names(false),

@@ -3,7 +3,7 @@
 use http::{HeaderValue, Uri};
 use krakend_api::ExternalCheckRequest;
 use krakend_connect::Connector;
-use krakend_domain::{CheckKind, Credential, ExternalCheck};
+use krakend_domain::{CheckCredential, CheckKind, ExternalCheck};
 
 use super::{CA_SETTING, CheckContext, prometheus};
 
@@ -101,13 +101,13 @@ pub fn validate(request: ExternalCheckRequest) -> Result<ExternalCheck, InvalidC
     })
 }
 
-fn credential(text: &str) -> Result<Credential, InvalidCheckError> {
+fn credential(text: &str) -> Result<CheckCredential, InvalidCheckError> {
     let text = text.trim();
     if text.is_empty() || !text.is_ascii() || HeaderValue::from_str(text).is_err() {
         return Err(InvalidCheckError::Authorization);
     }
     let scheme = if text.contains(' ') { "" } else { "Bearer " };
-    Ok(Credential(format!("{scheme}{text}")))
+    Ok(CheckCredential(format!("{scheme}{text}")))
 }
 
 #[cfg(test)]
@@ -154,6 +154,9 @@ mod tests {
         let request = json!({"prometheus": "http://p/api/v1/query/", "query": "up", "min": 1, "authorization": "t\r\n"});
         let check = validated(request).expect("valid");
         assert_eq!(check.url, "http://p");
-        assert_eq!(check.authorization, Some(Credential("Bearer t".into())));
+        assert_eq!(
+            check.authorization,
+            Some(CheckCredential("Bearer t".into()))
+        );
     }
 }

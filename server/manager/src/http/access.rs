@@ -7,8 +7,8 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, header, request::Parts},
 };
 use krakend_domain::{
-    AuditActor, AuditVia, ClusterState, Command, Digest, FleetName, JoinRole, NodeId, Role,
-    TokenId, TokenRecord, TokenScope,
+    AuditActor, AuditChannel, ClusterState, Command, Digest, FleetName, JoinRole, NodeId, TokenId,
+    TokenRecord, TokenRole, TokenScope,
 };
 use krakend_proto::guests::Guest;
 use sha2::Digest as _;
@@ -29,7 +29,7 @@ pub struct Caller {
     pub id: TokenId,
     /// Name of the token.
     pub name: String,
-    pub role: Role,
+    pub role: TokenRole,
     pub expires_ms: Option<u64>,
     /// For the audit trail.
     pub origin: Origin,
@@ -213,7 +213,7 @@ impl Caller {
 
     pub fn new(
         state: &ClusterState,
-        (token, role): (&TokenRecord, Role),
+        (token, role): (&TokenRecord, TokenRole),
         expires_ms: Option<u64>,
         origin: Origin,
     ) -> Self {
@@ -246,7 +246,7 @@ impl Caller {
         let Some(scope) = self.scope.as_ref().filter(|it| !it.fleets.is_empty()) else {
             return Ok(());
         };
-        let fleet = match command.without_options() {
+        let fleet = match command.without_judge_options() {
             Command::RetryRollout(retry) => Some(&retry.fleet),
             Command::SetPolicy { fleet, .. }
             | Command::SetJudgeSettings { fleet, .. }
@@ -328,8 +328,8 @@ impl Caller {
             role: Some(self.role),
             address: origin.address.map(|it| it.to_string()),
             via: match origin.web {
-                true => AuditVia::Web,
-                false => AuditVia::Api,
+                true => AuditChannel::Web,
+                false => AuditChannel::Api,
             },
             request: origin.request.clone(),
             action: origin.action.map(Into::into),
@@ -344,11 +344,11 @@ impl Caller {
         state.token(self.id).is_some() && !expired && !self.session.as_ref().is_some_and(is_over)
     }
 
-    fn at_least(self, role: Role) -> Result<Self, Failure> {
+    fn at_least(self, role: TokenRole) -> Result<Self, Failure> {
         if self.role >= role {
             return Ok(self);
         }
-        let word = |role: Role| format!("{role:?}").to_lowercase();
+        let word = |role: TokenRole| format!("{role:?}").to_lowercase();
         Err(Failure::new(
             StatusCode::FORBIDDEN,
             "forbidden",
@@ -419,6 +419,6 @@ macro_rules! extractor {
     };
 }
 
-extractor!(Viewer, Role::Viewer);
-extractor!(Operator, Role::Operator);
-extractor!(Admin, Role::Admin);
+extractor!(Viewer, TokenRole::Viewer);
+extractor!(Operator, TokenRole::Operator);
+extractor!(Admin, TokenRole::Admin);

@@ -110,7 +110,7 @@ fn no_majority_has_room(voters: usize, mut low: Vec<(u64, &str)>) -> Option<api:
 /// Nodes that have a session and no gossip, in one alarm.
 pub fn of_gossip(state: &ClusterState) -> Option<api::Alarm> {
     let noted = state.nodes().filter_map(|node| {
-        let note = state.note(node.id)?;
+        let note = state.gossip_blockage(node.id)?;
         Some((note.gossip_blocked_since_ms, node.name.as_str()))
     });
     let noted: Vec<_> = noted.collect();
@@ -206,7 +206,7 @@ pub fn not_ready(api: &Api) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, Digest, FileDrift, GatewayKind, Publication};
+    use krakend_domain::{Command, Digest, FileDrift, GatewayKind, VersionPublication};
 
     use super::*;
     use crate::{
@@ -280,7 +280,7 @@ mod tests {
     fn a_node_that_refuses_its_version_is_an_alarm_only_while_it_serves_no_other() {
         let mut group = Group::begun(GatewayKind::Embedded);
         let digest = Digest([1; 32]);
-        group.apply(Command::Publish(Publication {
+        group.apply(Command::Publish(VersionPublication {
             fleet: "default".parse().expect("a name"),
             parent: None,
             digest,

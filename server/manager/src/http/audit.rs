@@ -10,7 +10,7 @@ use axum::{
 };
 use bytes::Bytes;
 use krakend_api as api;
-use krakend_domain::{AuditRecord, ClusterState, Digest, Topic};
+use krakend_domain::{AuditRecord, ClusterState, Digest, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -140,7 +140,7 @@ pub async fn list(
 ) -> Result<Response, Failure> {
     let filter = Filter::of(&query)?;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_PAGE);
-    let view = view(&api, &read, &[Topic::Audit]).await?;
+    let view = view(&api, &read, &[WatchTopic::Audit]).await?;
     let state = &view.state;
     let before = query.cursor.unwrap_or(u64::MAX);
     let searched = state.clone();
@@ -186,7 +186,7 @@ pub async fn export(
     read: Read,
 ) -> Result<Response, Failure> {
     let filter = Filter::of(&query)?;
-    let view = view(&api, &read, &[Topic::Audit]).await?;
+    let view = view(&api, &read, &[WatchTopic::Audit]).await?;
     let state = view.state;
     let after = query.cursor.map_or(0, |cursor| cursor.saturating_add(1));
     let filter = Arc::new(filter);
@@ -245,7 +245,7 @@ pub async fn verify(
     Operator(_): Operator,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Audit]).await?;
+    let view = view(&api, &read, &[WatchTopic::Audit]).await?;
     let state = view.state.clone();
     let verified = blocking(move || state.audit_verify()).await?;
     let state = &view.state;

@@ -11,7 +11,9 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_bundle::{MAX_BYTES, Manifest};
-use krakend_domain::{Chunk, Command, Digest, GatewayKind, NodeState, Rejected, StoredFile};
+use krakend_domain::{
+    Command, CommandError, Digest, GatewayKind, NodeState, StoredBundleFile, UploadChunk,
+};
 use krakend_proto::node::{Render, question::Question};
 use sha2::Digest as _;
 
@@ -104,10 +106,12 @@ pub async fn store(
         _ => compress(&body),
     });
     let mut body = Bytes::from(packed.await??);
-    if stored_ms.is_some_and(|at| clock::decide_ms(&state) < at + StoredFile::UNNAMED_MS / 2) {
+    if stored_ms
+        .is_some_and(|at| clock::decide_ms(&state) < at + StoredBundleFile::UNREFERENCED_TTL_MS / 2)
+    {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let upload = match body.len() > Chunk::MAX_BYTES {
+    let upload = match body.len() > UploadChunk::MAX_BYTES {
         true => Some(large::stage(&api, std::mem::take(&mut body)).await?),
         false => None,
     };
@@ -144,7 +148,8 @@ pub async fn export(
     let state = linearizable(&api, deadline(&headers)?).await?.state;
     existing(&state, &fleet)?;
     let file = state.file(&fleet, &sha256);
-    let file = file.ok_or_else(|| Failure::not_found(Rejected::NoSuchFile(sha256).to_string()))?;
+    let file =
+        file.ok_or_else(|| Failure::not_found(CommandError::NoSuchFile(sha256).to_string()))?;
     let body = api
         .nodes
         .sessions

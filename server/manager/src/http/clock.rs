@@ -9,7 +9,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Applied, ClusterState, Command, ManagerId, Topic, span};
+use krakend_domain::{
+    ClusterState, Command, CommandOutput, ManagerId, WatchTopic, format_duration,
+};
 use krakend_raft::StateView;
 
 use super::{
@@ -40,7 +42,7 @@ pub async fn show(
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let topics = [Topic::Clock, Topic::Managers];
+    let topics = [WatchTopic::Clock, WatchTopic::Managers];
     let view = view(&api, &read, &topics).await?;
     let body = clocks(&api, &view, &known(&api).await);
     Ok(answer(&view, body))
@@ -59,7 +61,7 @@ fn clocks(api: &Api, view: &StateView, known: &Known) -> api::Clock {
                 false => reading.map(|reading| reading.ahead_ms),
             },
             round_trip_ms: reading.map(|reading| reading.round_trip_ms),
-            off: view.state.clocks_off().contains_key(&id),
+            off: view.state.skewed_clocks().contains_key(&id),
         }
     };
     let members = api.group.status().members;
@@ -134,7 +136,7 @@ async fn set(
 ) -> Result<Response, Failure> {
     let written = write::propose(api, caller, headers, &[request], command).await?;
     match written.applied {
-        Applied::ClockSet { from_ms, to_ms } => {
+        CommandOutput::ClockSet { from_ms, to_ms } => {
             let (from, to) = (rfc3339(from_ms), rfc3339(to_ms));
             let body = api::ClockSet { from, to };
             Ok(written.label((StatusCode::OK, Json(body)).into_response()))
@@ -165,11 +167,11 @@ pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
             hold.from_ms,
             format!(
                 "the clock of {who} jumped ahead by {}: lease, licence and reap decisions are held until `clock confirm` or `clock reset`",
-                span(hold.to_ms.saturating_sub(hold.from_ms))
+                format_duration(hold.to_ms.saturating_sub(hold.from_ms))
             ),
         ));
     }
-    for (id, ahead_ms) in state.clocks_off() {
+    for (id, ahead_ms) in state.skewed_clocks() {
         let way = if *ahead_ms > 0 { "ahead of" } else { "behind" };
         alarms.push(alarm(
             "clock-off",
@@ -177,7 +179,7 @@ pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
             format!(
                 "the clock of {} is {} {way} the others': it cannot write as leader; check NTP",
                 name(state, *id),
-                span(ahead_ms.unsigned_abs())
+                format_duration(ahead_ms.unsigned_abs())
             ),
         ));
     }
@@ -189,7 +191,7 @@ pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
             time_ms,
             format!(
                 "the clock of {me} is {} behind the group's time: nothing expires while it leads; check NTP, or run `clock reset` if the group's time is wrong",
-                span(behind_ms)
+                format_duration(behind_ms)
             ),
         ));
     }

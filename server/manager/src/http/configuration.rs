@@ -14,7 +14,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    Applied, ClusterState, Digest, FleetName, How, JudgeOptions, Publication, Rejected, Role, Topic,
+    ClusterState, CommandError, CommandOutput, Digest, FleetName, JudgeOptions, RolloutOptions,
+    TokenRole, VersionPublication, WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -123,7 +124,7 @@ pub async fn list(
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[Topic::Versions, Topic::Fleets]).await?;
+    let view = view(&api, &read, &[WatchTopic::Versions, WatchTopic::Fleets]).await?;
     existing(&view.state, &fleet)?;
     let (page, next_cursor) = query.page(view.state.versions(&fleet), |it| it.number);
     let versions = page
@@ -163,14 +164,19 @@ pub async fn show(
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[Topic::Versions, Topic::Nodes, Topic::Fleets]).await?;
+    let view = view(
+        &api,
+        &read,
+        &[WatchTopic::Versions, WatchTopic::Nodes, WatchTopic::Fleets],
+    )
+    .await?;
     let version = view
         .state
         .version(&fleet, number)
         .ok_or_else(|| Failure::not_found(format!("fleet {fleet} has no version {number}")))?;
     let document = match caller.role {
-        Role::Viewer => without_secrets(version).await?,
-        Role::Operator | Role::Admin => document(version)?,
+        TokenRole::Viewer => without_secrets(version).await?,
+        TokenRole::Operator | TokenRole::Admin => document(version)?,
     };
     let body = api::Version {
         summary: present::version(&view.state, version),
@@ -276,7 +282,7 @@ pub async fn publish(
             None => return Err(failure),
         },
     };
-    let publication = Publication {
+    let publication = VersionPublication {
         fleet: fleet.clone(),
         parent,
         digest,
@@ -299,8 +305,8 @@ pub async fn publish(
 
 /// A publication that has passed its checks.
 pub(super) struct Submission {
-    pub publication: Publication,
-    pub how: How,
+    pub publication: VersionPublication,
+    pub how: RolloutOptions,
     pub options: JudgeOptions,
     pub files: Option<Vec<Digest>>,
     pub warnings: api::Checked,
@@ -345,7 +351,7 @@ pub(super) async fn submit(
     match written {
         Ok(written) => published(&fleet, &written, warnings),
         // Somebody published the same at the same time.
-        Err(Refused::Rejected(Rejected::StaleParent {
+        Err(Refused::Rejected(CommandError::StaleParent {
             current: Some((number, newest)),
         })) if newest == digest => Ok(unchanged::told(
             &fleet,
@@ -369,8 +375,8 @@ pub(super) fn published(
     warnings: api::Checked,
 ) -> Result<Response, Failure> {
     let (number, digest, rollout) = match written.applied {
-        Applied::Published { number, digest, .. } => (number, digest, None),
-        Applied::RollingOut {
+        CommandOutput::Published { number, digest, .. } => (number, digest, None),
+        CommandOutput::RollingOut {
             number,
             digest,
             rollout,
@@ -413,8 +419,8 @@ pub fn fleet_name(text: &str) -> Result<FleetName, Failure> {
 pub(super) fn existing(state: &ClusterState, fleet: &FleetName) -> Result<(), Failure> {
     match state.fleet(fleet) {
         Some(_) => Ok(()),
-        None if state.meta().group_id.is_none() => Err(Rejected::NotBootstrapped.into()),
-        None => Err(Rejected::NoSuchFleet(fleet.clone()).into()),
+        None if state.meta().group_id.is_none() => Err(CommandError::NotBootstrapped.into()),
+        None => Err(CommandError::NoSuchFleet(fleet.clone()).into()),
     }
 }
 
@@ -439,10 +445,10 @@ fn explain_stale(
     state: &ClusterState,
     fleet: &FleetName,
     parent: Option<Digest>,
-    rejected: Rejected,
+    rejected: CommandError,
 ) -> Failure {
     let newest = match &rejected {
-        Rejected::StaleParent { current } => current.map(|(number, _)| number),
+        CommandError::StaleParent { current } => current.map(|(number, _)| number),
         _ => None,
     };
     let mut failure = Failure::from(rejected);

@@ -12,7 +12,8 @@ use axum::{
 use krakend_api as api;
 use krakend_bundle::FileRef;
 use krakend_domain::{
-    ClusterState, Digest, FleetName, How, JudgeOptions, Publication, Role, Topic, VersionRecord,
+    ClusterState, Digest, FleetName, JudgeOptions, RolloutOptions, TokenRole, VersionPublication,
+    VersionRecord, WatchTopic,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -79,7 +80,7 @@ pub async fn between(
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[Topic::Versions]).await?;
+    let view = view(&api, &read, &[WatchTopic::Versions]).await?;
     let newest = newest(&view.state, &fleet)?;
     let to = query.to.unwrap_or(newest);
     let from = query
@@ -92,8 +93,8 @@ pub async fn between(
         fleet,
         from,
         to: Some(to),
-        hides_secrets: caller.role == Role::Viewer || query.secrets == Secrets::Hidden,
-        shows_files: caller.role != Role::Viewer,
+        hides_secrets: caller.role == TokenRole::Viewer || query.secrets == Secrets::Hidden,
+        shows_files: caller.role != TokenRole::Viewer,
     };
     Ok(answer(
         &view,
@@ -272,10 +273,10 @@ pub async fn rollback(
             None => return Err(failure),
         },
     };
-    let how = How {
-        back_to: Some(asked.to),
+    let how = RolloutOptions {
+        rollback_to: Some(asked.to),
         attended: attended.by(&caller),
-        ..How::default()
+        ..RolloutOptions::default()
     };
     let (caller, to) = (caller.doing("rollback"), asked.to);
     let asked = (&caller, &headers, &request[..]);
@@ -297,7 +298,7 @@ async fn prepare_rollback(
     headers: &HeaderMap,
     author: &str,
     asked: &api::RollbackRequest,
-) -> Result<(Publication, api::Checked), Failure> {
+) -> Result<(VersionPublication, api::Checked), Failure> {
     let state = linearizable(api, deadline(headers)?).await?.state;
     let old = version(&state, fleet, asked.to)?;
     let newest = state.newest_version(fleet).map(AsRef::as_ref);
@@ -314,14 +315,14 @@ async fn prepare_rollback(
     }
     // What was good once may not be any more: the fleet's gateways are others, or the checks stricter. But the way back from a
     // staged rollout is always open.
-    let (told, digest) = match state.way_back(fleet) == Some(old.number) {
+    let (told, digest) = match state.rollback_target(fleet) == Some(old.number) {
         true => (api::Checked::default(), old.digest),
         false => {
             let (report, digest) = judged(api, fleet, headers, &raw(old)?).await?;
             (findings::told(&report), digest)
         }
     };
-    let publication = Publication {
+    let publication = VersionPublication {
         fleet: fleet.clone(),
         parent,
         digest,
@@ -380,7 +381,7 @@ pub async fn export(
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[Topic::Versions]).await?;
+    let view = view(&api, &read, &[WatchTopic::Versions]).await?;
     let version = version(&view.state, &fleet, number)?;
     let mut response = raw(version)?.into_response();
     let headers = response.headers_mut();

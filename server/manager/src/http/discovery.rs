@@ -6,7 +6,7 @@ use axum::{
     extract::{Query, State},
     response::Response,
 };
-use krakend_domain::{ClusterState, NodeRecord, NodeState, Topic};
+use krakend_domain::{ClusterState, NodeRecord, NodeState, WatchTopic};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema, openapi::Object};
 
@@ -67,7 +67,7 @@ pub async fn prometheus(
             ));
         }
     };
-    let view = view(&api, &read, &[Topic::Nodes, Topic::Managers]).await?;
+    let view = view(&api, &read, &[WatchTopic::Nodes, WatchTopic::Managers]).await?;
     let mut targets = Vec::new();
     if managers {
         let scheme = api.settings.https.scheme();
@@ -104,7 +104,7 @@ fn nodes_of(state: &ClusterState, fleet: Option<&str>) -> impl Iterator<Item = T
                 ("role", "node".into()),
                 ("fleet", node.fleet.to_string()),
                 ("node", node.name.clone()),
-                ("id", node.id.krakend().to_string()),
+                ("id", node.id.to_prefixed_string().to_string()),
             ]),
         })
     })

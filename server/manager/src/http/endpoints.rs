@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use krakend_domain::{Change, Digest, Endpoints, Impact, VersionRecord};
+use krakend_domain::{ChangeImpact, Digest, EndpointSet, RolloutChange, VersionRecord};
 use krakend_gateway::as_krakend_reads;
 use serde::Deserialize;
 
@@ -14,7 +14,7 @@ const MAX_KNOWN: usize = 256;
 /// Endpoints by content; `None` of one that cannot be read.
 #[derive(Debug, Default)]
 pub struct Known {
-    by_digest: BTreeMap<Digest, (u64, Option<Arc<Endpoints>>)>,
+    by_digest: BTreeMap<Digest, (u64, Option<Arc<EndpointSet>>)>,
     asked: u64,
 }
 
@@ -32,7 +32,7 @@ struct Endpoint {
 }
 
 impl Known {
-    pub fn of(&mut self, version: &VersionRecord) -> Option<Arc<Endpoints>> {
+    pub fn of(&mut self, version: &VersionRecord) -> Option<Arc<EndpointSet>> {
         self.asked += 1;
         // Another version with the same content may still have its document.
         if !version.has_document() && !self.by_digest.contains_key(&version.digest) {
@@ -52,19 +52,19 @@ impl Known {
 }
 
 /// Assumes that anything may have changed if a document cannot be read.
-pub fn impact(old: &VersionRecord, new: &VersionRecord, change: Change) -> Impact {
+pub fn impact(old: &VersionRecord, new: &VersionRecord, change: RolloutChange) -> ChangeImpact {
     match (document(old), document(new)) {
         (Ok(old), Ok(new)) => crate::diff::impact(&old, &new, change),
-        _ => Impact::default(),
+        _ => ChangeImpact::default(),
     }
 }
 
 /// As nodes name them in their statistics.
-fn read(version: &VersionRecord) -> Option<Arc<Endpoints>> {
+fn read(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
     let document = document(version).ok()?;
     let document = as_krakend_reads(&document);
     let document = Document::deserialize(&*document).ok()?;
-    let mut endpoints = Endpoints::new();
+    let mut endpoints = EndpointSet::new();
     for it in document.endpoints {
         let method = match it.method.as_str() {
             "" => "GET".to_owned(),

@@ -4,7 +4,7 @@ use std::{convert::Infallible, fmt::Write, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::Stream;
-use krakend_domain::{Event, FleetName, Topic};
+use krakend_domain::{ClusterEvent, FleetName, WatchTopic};
 use krakend_raft::StateView;
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
@@ -47,7 +47,7 @@ pub fn stream(
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
     async_stream::stream! {
         let _place = place;
-        let mut changes = api.watch.receiver(Topic::Events);
+        let mut changes = api.watch.receiver(WatchTopic::Events);
         let mut ticks = tokio::time::interval(match reader.live {
             Some(_) => LIVE_EVERY,
             None => PLACE_EVERY,
@@ -116,7 +116,7 @@ fn next(api: &Api, reader: &Reader, after: (u64, u32)) -> Next {
 
 /// Whole entries until the chunk is full, and where it ends. It is empty where the reader wants none of them.
 fn chunk<'a>(
-    events: impl Iterator<Item = &'a Event>,
+    events: impl Iterator<Item = &'a ClusterEvent>,
     filter: &EventFilter,
 ) -> Option<(String, (u64, u32))> {
     let mut text = String::new();
@@ -205,8 +205,8 @@ mod tests {
     use super::*;
     use crate::http::events;
 
-    fn event(index: u64, position: u32, length: usize) -> Event {
-        Event {
+    fn event(index: u64, position: u32, length: usize) -> ClusterEvent {
+        ClusterEvent {
             index,
             position,
             time_ms: 0,

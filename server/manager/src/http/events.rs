@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, FleetName, Topic};
+use krakend_domain::{ClusterState, FleetName, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -91,7 +91,7 @@ pub async fn events(
     let filter = EventFilter::of(query.kind.as_deref(), only)?;
     let before = before(&query)?;
     if query.history {
-        let view = view(&api, &read, &[Topic::Events]).await?;
+        let view = view(&api, &read, &[WatchTopic::Events]).await?;
         known(&view.state, fleet.as_ref())?;
         let body = history(&view.state, before, query.limit, &filter);
         return Ok(answer(&view, body));
@@ -222,7 +222,7 @@ pub fn position(id: &str) -> Option<(u64, u32)> {
 /// Oldest index after which a reader can go on. Who has read events of a group that was restored or recovered since may
 /// have seen some that never happened in this one, and reads the state anew.
 fn oldest(state: &ClusterState) -> u64 {
-    let before_epoch = state.epoch_began().saturating_sub(1);
+    let before_epoch = state.epoch_start_index().saturating_sub(1);
     state.oldest_event_index().max(before_epoch)
 }
 

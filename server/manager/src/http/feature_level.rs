@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Command, Topic};
+use krakend_domain::{Command, WatchTopic};
 use krakend_raft::supported_level;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -46,7 +46,7 @@ pub async fn show(
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Managers]).await?;
+    let view = view(&api, &read, &[WatchTopic::Managers]).await?;
     let supported = known(&api).await.levels;
     let members = api.group.status().members;
     let mut managers: Vec<_> = members

@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Digest, Expectation, FleetName};
+use krakend_domain::{Digest, ExpectedFinding, FleetName};
 use krakend_gateway::{Finding, Report, Severity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -51,7 +51,7 @@ pub fn warn_of_failed_content(
     api: &Api,
     fleet: &FleetName,
     digest: Digest,
-    expected: &[Expectation],
+    expected: &[ExpectedFinding],
     report: &mut Report,
 ) {
     let rejection = api

@@ -3,7 +3,10 @@
 
 use std::fmt::Write;
 
-use krakend_domain::{Cells, ClusterState, Fleet, Kind, Merged, Packed, SeriesKey, Tier};
+use krakend_domain::{
+    ClusterState, FleetRecord, MergedSeries, PackedSeries, PackedWindow, SeriesKey, SeriesKind,
+    WindowTier,
+};
 
 /// Endpoints and backends of all fleets together.
 const MAX_ROWS: usize = 10_000;
@@ -12,7 +15,7 @@ struct Totals {
     fleet: String,
     restarts: u64,
     cpu_ms: u64,
-    total: Merged,
+    total: MergedSeries,
     endpoints: Vec<Labelled>,
     backends: Vec<Labelled>,
     counts_timeouts: bool,
@@ -20,7 +23,7 @@ struct Totals {
 
 struct Labelled {
     labels: String,
-    merged: Merged,
+    merged: MergedSeries,
 }
 
 /// Adds the families to a page that ends with `# EOF`.
@@ -43,10 +46,10 @@ pub fn append(page: &mut String, state: &ClusterState) {
 }
 
 /// What is folded into the fleet's total, and the minutes that are not yet.
-fn totals(state: &ClusterState, fleet: &Fleet, left: &mut usize) -> Option<Totals> {
-    let key = SeriesKey::of_fleet(Tier::FleetTotal, 0, &fleet.name);
+fn totals(state: &ClusterState, fleet: &FleetRecord, left: &mut usize) -> Option<Totals> {
+    let key = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &fleet.name);
     let folded = state.series_meta().folded_until_ms;
-    let minutes = state.windows_from(Tier::FleetMinute, folded);
+    let minutes = state.windows_from(WindowTier::FleetMinute, folded);
     let minutes = minutes.filter(|(key, _)| key.fleet == fleet.name);
     let mut all = state.series(&key);
     for (_, minute) in minutes {
@@ -55,21 +58,21 @@ fn totals(state: &ClusterState, fleet: &Fleet, left: &mut usize) -> Option<Total
             None => minute,
         });
     }
-    let all: Packed = all?;
+    let all: PackedWindow = all?;
     let header = all.header();
     let mut out = Totals {
         fleet: fleet.name.to_string(),
         restarts: header.restarts,
         cpu_ms: header.cpu_ms,
-        total: Merged::default(),
+        total: MergedSeries::default(),
         endpoints: Vec::new(),
         backends: Vec::new(),
         counts_timeouts: state.counts_timeouts(&fleet.name),
     };
     for cells in all.series() {
-        let mut merged = Merged::default();
+        let mut merged = MergedSeries::default();
         merged.add(&cells);
-        if cells.kind == Kind::Total {
+        if cells.kind == SeriesKind::Total {
             out.total = merged;
             continue;
         }
@@ -80,7 +83,7 @@ fn totals(state: &ClusterState, fleet: &Fleet, left: &mut usize) -> Option<Total
         let (first, second) = (escaped(cells.first), escaped(cells.second));
         let fleet = &out.fleet;
         match cells.kind {
-            Kind::Endpoint => out.endpoints.push(Labelled {
+            SeriesKind::Endpoint => out.endpoints.push(Labelled {
                 labels: format!("fleet=\"{fleet}\",endpoint=\"{first}\",method=\"{second}\""),
                 merged,
             }),
@@ -130,7 +133,7 @@ fn line(page: &mut String, name: &str, labels: &str, value: impl std::fmt::Displ
     let _ = writeln!(page, "krakend_cluster_{name}{labels} {value}");
 }
 
-fn classes(page: &mut String, name: &str, labels: &str, merged: &Merged) {
+fn classes(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
     for class in 1..=5 {
         let count = merged.class(class);
         // What never happened is shown for fleets, whose graphs then begin at zero.
@@ -201,10 +204,15 @@ fn fleet_families(page: &mut String, fleets: &[Totals]) {
     }
 }
 
-fn sum_and_count(page: &mut String, name: &str, labels: &str, merged: &Merged) {
+fn sum_and_count(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
     let seconds = merged.sum_us as f64 / 1_000_000.0;
     line(page, &format!("{name}_sum"), labels, seconds);
-    line(page, &format!("{name}_count"), labels, merged.measured());
+    line(
+        page,
+        &format!("{name}_count"),
+        labels,
+        merged.latency_count(),
+    );
 }
 
 fn endpoint_families(page: &mut String, fleets: &[Totals]) {
@@ -246,22 +254,22 @@ fn backend_families(page: &mut String, fleets: &[Totals]) {
         fleets.flat_map(|fleet| fleet.backends.iter().map(move |it| (fleet, it)))
     };
     for (name, id, help) in [
-        ("backend_calls", Cells::CALLS, "Calls of backends"),
+        ("backend_calls", PackedSeries::CALLS, "Calls of backends"),
         (
             "backend_errors",
-            Cells::ERRORS,
+            PackedSeries::ERRORS,
             "Calls of backends without a usable answer, time-outs included",
         ),
         (
             "backend_timeouts",
-            Cells::TIMEOUTS,
+            PackedSeries::TIMEOUTS,
             "Calls of backends that ran out of time",
         ),
     ] {
         family(page, name, "counter", help);
         for (fleet, it) in all() {
             // What nobody counted is absent, not zero.
-            let count = match id == Cells::TIMEOUTS {
+            let count = match id == PackedSeries::TIMEOUTS {
                 true => it.merged.timeouts(fleet.counts_timeouts),
                 false => Some(it.merged.counter(id)),
             };

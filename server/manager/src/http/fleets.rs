@@ -12,7 +12,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    Applied, ClusterState, Command, Fleet, FleetName, GatewayKind, NodeState, Topic,
+    ClusterState, Command, CommandOutput, FleetName, FleetRecord, GatewayKind, NodeState,
+    WatchTopic,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -50,7 +51,7 @@ pub async fn list(
     Query(query): Query<ListQuery<String>>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Fleets, Topic::Nodes]).await?;
+    let view = view(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
     let back = health::back(&api, &view.state);
     let well = health::well(&api, &view.state);
     Ok(answer(&view, page(&view.state, (&back, &well), &query)))
@@ -78,7 +79,7 @@ fn page(
     }
 }
 
-fn shown(state: &ClusterState, fleet: &Fleet) -> api::Fleet {
+fn shown(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
     let newest = state.newest_version(&fleet.name);
     let nodes = state
         .nodes_of(&fleet.name)
@@ -151,7 +152,7 @@ pub async fn create(
     let request = &request[..if declared.is_empty() { 2 } else { 3 }];
     let written = write::propose(&api, &caller, &headers, request, command).await?;
     let status = match written.applied {
-        Applied::Unchanged => StatusCode::OK,
+        CommandOutput::Unchanged => StatusCode::OK,
         _ => StatusCode::CREATED,
     };
     Ok(written.label(status.into_response()))

@@ -5,7 +5,7 @@ use std::{
 
 use axum::{extract::State, http::StatusCode, response::Response};
 use krakend_api as api;
-use krakend_domain::{ClusterState, NodeState, Topic};
+use krakend_domain::{ClusterState, NodeState, WatchTopic};
 use krakend_raft::{GroupStatus, MemberStatus, StateView};
 
 use super::{
@@ -25,12 +25,12 @@ const OBSERVE_WITHIN: Duration = Duration::from_millis(500);
 const READY_STALENESS_MS: u64 = 5_000;
 
 /// What the status shows of the state.
-const STATUS: [Topic; 5] = [
-    Topic::Managers,
-    Topic::Nodes,
-    Topic::Fleets,
-    Topic::License,
-    Topic::Clock,
+const STATUS: [WatchTopic; 5] = [
+    WatchTopic::Managers,
+    WatchTopic::Nodes,
+    WatchTopic::Fleets,
+    WatchTopic::License,
+    WatchTopic::Clock,
 ];
 
 /// The process runs
@@ -133,7 +133,7 @@ pub async fn managers(
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Managers]).await?;
+    let view = view(&api, &read, &[WatchTopic::Managers]).await?;
     let (observed, told) = tokio::join!(observed(&api), measure::told(&api.measure));
     let body = api::ManagerList {
         managers: manager_list(&view, &observed, &told),

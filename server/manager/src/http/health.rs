@@ -8,7 +8,10 @@ use std::{
 };
 
 use krakend_api as api;
-use krakend_domain::{ClusterState, Finding, FleetName, MINUTE_MS, NodeId, Symptom, Tier, examine};
+use krakend_domain::{
+    ClusterState, FleetName, HealthFinding, HealthSymptom, MINUTE_MS, NodeId, WindowTier,
+    check_health,
+};
 
 use super::{Api, endpoints::Known};
 use crate::clock;
@@ -58,10 +61,10 @@ fn seen<T>(api: &Api, state: &ClusterState, take: fn(&Seen) -> T) -> T {
         let now = clock::now_ms();
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
         let read = |version: &_| endpoints.borrow_mut().of(version);
-        let health = examine(state, &api.settings.health, &read, now);
+        let health = check_health(state, &api.settings.health, &read, now);
         let found = health.findings.iter();
         let mut alarms: Vec<_> = found
-            .map(|it| alarm(state, it, health.back.get(&it.fleet)))
+            .map(|it| alarm(state, it, health.rollback_targets.get(&it.fleet)))
             .collect();
         if api.settings.influx.is_some() {
             alarms.extend(export(state, now));
@@ -71,19 +74,19 @@ fn seen<T>(api: &Api, state: &ClusterState, take: fn(&Seen) -> T) -> T {
             next: Some(began + pause),
             generation,
             alarms,
-            back: health.back,
-            well: health.well,
+            back: health.rollback_targets,
+            well: health.healthy_fleets,
             endpoints: endpoints.into_inner(),
         };
     }
     take(&cached)
 }
 
-fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alarm {
+fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api::Alarm {
     let fleet = &found.fleet;
     // The subject first: narrow places show the beginning alone.
     let (kind, message) = match &found.symptom {
-        Symptom::Fleet {
+        HealthSymptom::Fleet {
             requests,
             failed,
             worst,
@@ -94,7 +97,7 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
             let share = share(*failed, *requests, "requests");
             ("requests-failing", format!("fleet {fleet}: {share}{worst}"))
         }
-        Symptom::Endpoint {
+        HealthSymptom::Endpoint {
             name: (path, method),
             requests,
             failed,
@@ -105,7 +108,7 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
                 format!("{method} {path}: {share}, in fleet {fleet}"),
             )
         }
-        Symptom::Backend {
+        HealthSymptom::Backend {
             name: (host, path),
             requests,
             failed,
@@ -116,7 +119,7 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
                 format!("{host}{path}: {share}, from fleet {fleet}"),
             )
         }
-        Symptom::Node {
+        HealthSymptom::Node {
             id,
             requests,
             failed,
@@ -129,14 +132,14 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
                 ),
             )
         }
-        Symptom::Restarts { id, restarts } => (
+        HealthSymptom::Restarts { id, restarts } => (
             "gateway-restarting",
             format!(
                 "{}: its gateway restarted {restarts} times in ten minutes without being asked to; `nodes log` shows why",
                 name(state, *id)
             ),
         ),
-        Symptom::Silent { nodes } => {
+        HealthSymptom::Silent { nodes } => {
             let named: Vec<_> = nodes.iter().take(5).map(|id| name(state, *id)).collect();
             let more = if nodes.len() > 5 { " and others" } else { "" };
             (
@@ -147,7 +150,7 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
                 ),
             )
         }
-        Symptom::Gone {
+        HealthSymptom::RemovedEndpoints {
             requests,
             missed,
             worst: (path, method),
@@ -160,11 +163,11 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
                 ),
             )
         }
-        Symptom::Refused {
-            whole,
+        HealthSymptom::Rejected {
+            fleet_wide: whole,
             endpoint,
             requests,
-            refused,
+            rejected: refused,
         } => {
             let share = part(*refused, *requests);
             let named = endpoint.as_ref();
@@ -187,7 +190,10 @@ fn alarm(state: &ClusterState, found: &Finding, back: Option<&u64>) -> api::Alar
                 ),
             }
         }
-        Symptom::Fallen { before, at_present } => (
+        HealthSymptom::TrafficDrop {
+            before,
+            current: at_present,
+        } => (
             "traffic-fallen",
             format!(
                 "fleet {fleet}: traffic fell to {} requests a minute, from {}",
@@ -253,14 +259,20 @@ fn grouped(number: u64) -> String {
 
 fn name(state: &ClusterState, id: NodeId) -> String {
     let name = state.node_name(id);
-    name.map_or_else(|| id.krakend(), Into::into)
+    name.map_or_else(|| id.to_prefixed_string(), Into::into)
 }
 
 /// Minutes that should have been passed on and were not.
 fn export(state: &ClusterState, now: u64) -> Option<api::Alarm> {
     let meta = state.series_meta();
     let since_ms = match meta.exported_until_ms {
-        0 => state.windows_from(Tier::FleetMinute, 0).next()?.0.start_ms,
+        0 => {
+            state
+                .windows_from(WindowTier::FleetMinute, 0)
+                .next()?
+                .0
+                .start_ms
+        }
         until => until,
     };
     let behind = meta.folded_until_ms.min(now).saturating_sub(since_ms);
@@ -279,8 +291,8 @@ fn export(state: &ClusterState, now: u64) -> Option<api::Alarm> {
 mod tests {
     use super::*;
 
-    fn said(fleet: &str, version: Option<u64>, symptom: Symptom) -> (String, String) {
-        let found = Finding {
+    fn said(fleet: &str, version: Option<u64>, symptom: HealthSymptom) -> (String, String) {
+        let found = HealthFinding {
             fleet: fleet.parse().expect("a name"),
             since_ms: 0,
             version,
@@ -293,7 +305,7 @@ mod tests {
 
     #[test]
     fn an_alarm_begins_with_its_subject_and_tells_how_many_of_how_many() {
-        let symptom = Symptom::Fleet {
+        let symptom = HealthSymptom::Fleet {
             requests: 2_000,
             failed: 230,
             worst: Some(("/a".into(), "GET".into())),
@@ -310,7 +322,7 @@ mod tests {
 
     #[test]
     fn what_began_with_a_version_names_it_and_the_command_that_goes_back() {
-        let gone = || Symptom::Gone {
+        let gone = || HealthSymptom::RemovedEndpoints {
             requests: 1_200,
             missed: 1_200,
             worst: ("/a".into(), "GET".into()),

@@ -10,7 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, Command, FleetName, JoinRole, JoinTokenRecord, Millis, Topic};
+use krakend_domain::{
+    ClusterState, Command, FleetName, JoinRole, JoinTokenRecord, Millis, WatchTopic,
+};
 use serde::Deserialize;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -185,7 +187,7 @@ pub async fn list(
     Query(query): Query<ListQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Tokens]).await?;
+    let view = view(&api, &read, &[WatchTopic::Tokens]).await?;
     let now_ms = clock::decide_ms(&view.state);
     let created = created_ms(&view.state);
     let (page, next_cursor) = query.page(view.state.join_tokens(), |token| token.id);

@@ -10,7 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, Command, GossipKeyId, GossipKeyRecord, Keyring, Topic};
+use krakend_domain::{
+    ClusterState, Command, GossipKeyId, GossipKeyRecord, GossipKeyring, WatchTopic,
+};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
@@ -53,7 +55,7 @@ pub async fn show(
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Managers, Topic::Nodes]).await?;
+    let view = view(&api, &read, &[WatchTopic::Managers, WatchTopic::Nodes]).await?;
     Ok(answer(&view, status(&api, &view.state)))
 }
 
@@ -81,7 +83,7 @@ fn status(api: &Api, state: &ClusterState) -> api::KeyringStatus {
     let behind = behind.iter().filter_map(|id| state.node(*id));
     api::KeyringStatus {
         revision: ring.revision,
-        in_use: Keyring::name(ring.in_use),
+        in_use: GossipKeyring::key_name(ring.in_use),
         keys: initial.into_iter().chain(installed).collect(),
         waiting_for: behind
             .take(MAX_NAMED)
@@ -167,7 +169,7 @@ pub async fn activate(
     };
     let request: [&[u8]; 2] = [b"POST keyring use", key.as_bytes()];
     let written = write::propose(&api, &caller, &headers, &request, command).await?;
-    let in_use = Keyring::name(id);
+    let in_use = GossipKeyring::key_name(id);
     let body = api::GossipKeyInUse { in_use };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
 }
@@ -197,7 +199,7 @@ pub async fn remove(
     };
     let request: [&[u8]; 2] = [b"DELETE keyring", key.as_bytes()];
     let written = write::propose(&api, &caller, &headers, &request, command).await?;
-    let removed = Keyring::name(id);
+    let removed = GossipKeyring::key_name(id);
     let body = api::GossipKeyRemoved { removed };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))
 }

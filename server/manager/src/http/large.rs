@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use krakend_domain::{Chunk, Command, Digest, How, Publication, ROLLOUT_LEVEL};
+use krakend_domain::{
+    Command, Digest, ROLLOUT_LEVEL, RolloutOptions, UploadChunk, VersionPublication,
+};
 use uuid::Uuid;
 
 use super::{Api, deadline, problem::Failure};
@@ -20,8 +22,8 @@ pub struct Prepared {
 }
 
 /// Stages the body in pieces where it is too large for the entry itself.
-pub async fn prepare(api: &Api, publication: Publication) -> Result<Prepared, Failure> {
-    if publication.body.len() <= Chunk::MAX_BYTES {
+pub async fn prepare(api: &Api, publication: VersionPublication) -> Result<Prepared, Failure> {
+    if publication.body.len() <= UploadChunk::MAX_BYTES {
         return Ok(Prepared {
             command: Command::Publish(publication),
             upload: None,
@@ -29,12 +31,12 @@ pub async fn prepare(api: &Api, publication: Publication) -> Result<Prepared, Fa
     }
     // In a box of its own: it is large, and seldom needed.
     let upload = Box::pin(stage(api, publication.body.clone())).await?;
-    let publication = Publication {
+    let publication = VersionPublication {
         body: Bytes::new(),
         ..publication
     };
     Ok(Prepared {
-        command: Command::PublishStaged {
+        command: Command::PublishUpload {
             upload,
             publication,
         },
@@ -45,11 +47,11 @@ pub async fn prepare(api: &Api, publication: Publication) -> Result<Prepared, Fa
 /// Proposes the pieces of a body, and gives their upload.
 pub async fn stage(api: &Api, body: Bytes) -> Result<Uuid, Failure> {
     let upload = Uuid::new_v4();
-    let parts = u32::try_from(body.len().div_ceil(Chunk::MAX_BYTES)).unwrap_or(u32::MAX);
+    let parts = u32::try_from(body.len().div_ceil(UploadChunk::MAX_BYTES)).unwrap_or(u32::MAX);
     let pieces = (0..parts).map(|part| {
-        let start = part as usize * Chunk::MAX_BYTES;
-        let end = body.len().min(start + Chunk::MAX_BYTES);
-        let chunk = Chunk {
+        let start = part as usize * UploadChunk::MAX_BYTES;
+        let end = body.len().min(start + UploadChunk::MAX_BYTES);
+        let chunk = UploadChunk {
             upload,
             part,
             parts,
@@ -57,7 +59,7 @@ pub async fn stage(api: &Api, body: Bytes) -> Result<Uuid, Failure> {
         };
         // Asked when there is a place for the piece.
         let deadline = deadline::next_step();
-        api.group.propose(Command::StageChunk(chunk), deadline)
+        api.group.propose(Command::UploadChunk(chunk), deadline)
     });
     let staged = stream::iter(pieces)
         .buffer_unordered(AT_ONCE)
@@ -74,15 +76,16 @@ pub async fn stage(api: &Api, body: Bytes) -> Result<Uuid, Failure> {
 impl Prepared {
     /// With its author's word on the rollout. A group below that feature level has neither policies nor freezes, so only a wish for
     /// stages matters there, and is refused.
-    pub fn with(mut self, api: &Api, mut how: How, files: Option<Vec<Digest>>) -> Self {
+    pub fn with(mut self, api: &Api, mut how: RolloutOptions, files: Option<Vec<Digest>>) -> Self {
         how.needs_preparing = files.is_some();
         let level = api.group.look(|state| state.meta().feature_level);
-        let matters = how.wants_stages() || (how != How::default() && level >= ROLLOUT_LEVEL);
+        let matters =
+            how.wants_stages() || (how != RolloutOptions::default() && level >= ROLLOUT_LEVEL);
         if let Some(publication) = self.command.publication().filter(|_| matters) {
             self.command = Command::PublishWith {
                 publication: publication.clone(),
                 upload: self.upload,
-                how: Box::new(how),
+                options: Box::new(how),
                 files,
             };
         }
@@ -106,7 +109,7 @@ pub async fn discard(api: &Api, upload: Option<Uuid>) {
     tokio::spawn(async move {
         let _place = place;
         let deadline = Instant::now() + DISCARD_WITHIN;
-        let dropped = group.propose(Command::DropStaged { upload }, deadline);
+        let dropped = group.propose(Command::DropUpload { upload }, deadline);
         if let Err(error) = dropped.await {
             tracing::debug!("the pieces of a document stay until they run out: {error}");
         }

@@ -66,11 +66,11 @@ async fn here(api: &Api, query: StatisticsQuery) -> Result<Statistics, Failure> 
     let now = clock::now_ms();
     let mut asked = understood(query, now)?;
     let state = read::here(api)?.state;
-    asked.fit(&state, true).map_err(bad_range)?;
+    asked.fit_to_retention(&state, true).map_err(bad_range)?;
     let steps = api.nodes.sessions.last_minutes.steps(&asked);
     let steps = steps.ok_or_else(unknown)?;
     blocking(move || {
-        let found = steps.answer(&state, &mut asked);
+        let found = steps.run_query(&state, &mut asked);
         shown(&state, &asked, &found, now)
     })
     .await

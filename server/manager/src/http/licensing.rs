@@ -7,7 +7,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use krakend_domain::{Applied, Command, LicenseRecord, Topic};
+use krakend_domain::{Command, CommandOutput, LicenseRecord, WatchTopic};
 use krakend_raft::ProposeError;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -48,7 +48,12 @@ pub async fn show(
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::License, Topic::Nodes, Topic::Clock]).await?;
+    let view = view(
+        &api,
+        &read,
+        &[WatchTopic::License, WatchTopic::Nodes, WatchTopic::Clock],
+    )
+    .await?;
     let body = krakend_api::License {
         signed_with: licensing::signed_with(&api.licensing, &view.state),
         ..present::license(&view.state, clock::decide_ms(&view.state))
@@ -151,7 +156,7 @@ fn refused(refusal: &Refusal) -> Failure {
 
 /// As it was when it was installed, so that a retry gets the same answer.
 fn installed(written: &write::Written) -> Result<Response, Failure> {
-    let Applied::LicenseInstalled {
+    let CommandOutput::LicenseInstalled {
         claims,
         at_ms,
         seats_used,
@@ -190,7 +195,7 @@ pub async fn remove(
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Claims, GatewayKind};
+    use krakend_domain::{GatewayKind, LicenseClaims};
 
     use super::*;
     use crate::tested::{Group, START};
@@ -199,7 +204,7 @@ mod tests {
     fn who_installed_a_licence_is_shown_with_it() {
         let mut group = Group::begun(GatewayKind::Embedded);
         assert_eq!(present::license(&group.state, START).installed_by, None);
-        let claims = Claims {
+        let claims = LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
             max_nodes: 12,

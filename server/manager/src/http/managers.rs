@@ -182,7 +182,7 @@ pub async fn transfer(
     };
     let written = match leads {
         true => None,
-        false => record(&api, asked, member, ManagerChange::Led).await?,
+        false => record(&api, asked, member, ManagerChange::MadeLeader).await?,
     };
     let answer = Json(answer).into_response();
     Ok(match written {
@@ -345,7 +345,7 @@ async fn carry_out(
 ) -> Result<(), ChangeError> {
     match change {
         ManagerChange::Promoted => api.group.promote(id, until).await,
-        ManagerChange::Led => api.group.transfer_leadership(id, until).await,
+        ManagerChange::MadeLeader => api.group.transfer_leadership(id, until).await,
         ManagerChange::Removed => match api.group.remove(id, until).await {
             // By an attempt before this one.
             Err(ChangeError::NoSuchManager(_)) => Ok(()),

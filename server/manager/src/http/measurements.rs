@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
 use krakend_api as api;
-use krakend_domain::Topic;
+use krakend_domain::WatchTopic;
 use uuid::Uuid;
 
 use super::{
@@ -38,7 +38,7 @@ pub async fn show(
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Managers]).await?;
+    let view = view(&api, &read, &[WatchTopic::Managers]).await?;
     let told = measure::told(&api.measure).await;
     let members = api.group.status().members;
     let names = members.into_iter().map(|it| (it.node.name, it.id));

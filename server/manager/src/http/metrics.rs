@@ -162,7 +162,7 @@ fn requests(
     gauge(
         "clocks_off",
         "Managers whose clocks are off",
-        view.state.clocks_off().len() as u64,
+        view.state.skewed_clocks().len() as u64,
     );
 }
 
@@ -256,7 +256,7 @@ fn registry(api: &Api) -> Registry {
         "Nodes that have a session and no gossip",
         view.state
             .nodes()
-            .filter(|node| view.state.note(node.id).is_some())
+            .filter(|node| view.state.gossip_blockage(node.id).is_some())
             .count() as u64,
     );
     let backup = view.state.backup();

@@ -6,7 +6,7 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{ClusterState, Command, FleetName, NodeId, Topic};
+use krakend_domain::{ClusterState, Command, FleetName, NodeId, WatchTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 use uuid::Uuid;
@@ -60,7 +60,7 @@ pub async fn list(
     Query(query): Query<ListQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Nodes]).await?;
+    let view = view(&api, &read, &[WatchTopic::Nodes]).await?;
     let after = query.cursor.as_deref().map(parse_id).transpose()?;
     let limit = query.limit.unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE);
     let fleet = query.fleet.as_deref().map(fleet_name).transpose()?;
@@ -110,7 +110,7 @@ fn former(
     text: Option<&str>,
 ) -> Vec<api::FormerNode> {
     let gone = state.former_nodes().filter(|node| {
-        let texts = [node.name.to_lowercase(), node.id.krakend()];
+        let texts = [node.name.to_lowercase(), node.id.to_prefixed_string()];
         state.node(node.id).is_none()
             && fleet.is_none_or(|fleet| node.fleet == *fleet)
             && text.is_none_or(|text| texts.iter().any(|it| it.contains(text)))
@@ -128,7 +128,7 @@ fn former(
 fn has(state: &ClusterState, node: &krakend_domain::NodeRecord, text: &str) -> bool {
     let texts = [
         node.name.to_lowercase(),
-        node.id.krakend(),
+        node.id.to_prefixed_string(),
         node.gateway_address.to_lowercase(),
     ];
     let labels = state.labels(node.id).into_iter().flatten();
@@ -177,7 +177,7 @@ pub async fn show(
     read: Read,
 ) -> Result<Response, Failure> {
     let id = parse_id(&id)?;
-    let view = view(&api, &read, &[Topic::Nodes]).await?;
+    let view = view(&api, &read, &[WatchTopic::Nodes]).await?;
     let node = view.state.node(id);
     let node = node.ok_or_else(|| Failure::not_found(unknown(&view.state, id)))?;
     let known = api.gossip.acquaintance(id.0);

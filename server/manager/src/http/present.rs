@@ -2,8 +2,9 @@
 
 use krakend_api as api;
 use krakend_domain::{
-    Claims, ClusterState, Event, EventKind, FileDrift, GatewayKind, LicenseState, LicenseStatus,
-    NodeRecord, NodeState, RecentSample, Role, Sketch, VersionRecord, VersionStatus,
+    ClusterEvent, ClusterState, EventKind, FileDrift, GatewayKind, LatencySketch, LicenseClaims,
+    LicenseState, LicenseStatus, NodeRecord, NodeState, SampleSummary, TokenRole, VersionRecord,
+    VersionStatus,
 };
 
 use super::{Api, access::Caller};
@@ -17,17 +18,17 @@ pub fn session(caller: &Caller) -> api::Session {
     }
 }
 
-pub fn role(role: Role) -> api::Role {
+pub fn role(role: TokenRole) -> api::Role {
     match role {
-        Role::Viewer => api::Role::Viewer,
-        Role::Operator => api::Role::Operator,
-        Role::Admin => api::Role::Admin,
+        TokenRole::Viewer => api::Role::Viewer,
+        TokenRole::Operator => api::Role::Operator,
+        TokenRole::Admin => api::Role::Admin,
     }
 }
 
 pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
     let desired = Some(state.order(node).version).filter(|it| *it > 0);
-    let recent = state.recent(node.id);
+    let recent = state.recent_samples(node.id);
     let silent = !matches!(node.state, NodeState::Active);
     let last = recent.and_then(|recent| recent.back()).filter(|_| !silent);
     let applied = node.applied.as_ref();
@@ -70,7 +71,7 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
             .seat
             .is_taken(state.decision_time(crate::clock::decide_ms(state))),
         gossip_blocked_since: state
-            .note(node.id)
+            .gossip_blockage(node.id)
             .map(|note| rfc3339(note.gossip_blocked_since_ms)),
         lease_expires_at: (node.lease_until_ms > 0).then(|| rfc3339(node.lease_until_ms)),
         free_version_since: state
@@ -78,7 +79,7 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
             .map(rfc3339),
         requests_per_s: last.map(|last| rate(last.requests, last)),
         errors_per_s: last.map(|last| rate(last.errors, last)),
-        latency_p99_ms: last.and_then(|last| last.latency.sketch().quantile(0.99)),
+        latency_p99_ms: last.and_then(|last| last.latency.decode().quantile(0.99)),
         recent_requests_per_s: recent.map_or_else(Vec::new, |recent| sparkline(recent.iter())),
         memory_bytes: last.map(|last| last.memory_bytes),
         cpu_percent: last.map(|last| 100.0 * last.cpu_ms as f64 / duration_ms(last)),
@@ -91,11 +92,11 @@ pub fn node(api: &Api, state: &ClusterState, node: &NodeRecord) -> api::Node {
             .as_ref()
             .map(|it| rfc3339(crate::clock::now_ms().saturating_sub(it.known_ms))),
         duplicate_addresses: twins.map_or_else(Vec::new, |it| it.addresses.into()),
-        moved: state.moved(node.id).map(|it| api::NodeMove {
+        moved: state.address_change(node.id).map(|it| api::NodeMove {
             at: rfc3339(it.at_ms),
             gateway_address: it.gateway_address.clone(),
             gossip_address: it.gossip_address.clone(),
-            returns: it.returns,
+            returns: it.return_count,
         }),
         session_manager: heard_ms.map(|_| api.settings.name.clone()),
         heard_at: heard_ms.map(rfc3339),
@@ -127,16 +128,16 @@ fn drift(drift: &FileDrift) -> api::Drift {
     }
 }
 
-fn duration_ms(sample: &RecentSample) -> f64 {
+fn duration_ms(sample: &SampleSummary) -> f64 {
     sample.end_ms.saturating_sub(sample.start_ms).max(1) as f64
 }
 
-fn rate(count: u64, sample: &RecentSample) -> f64 {
+fn rate(count: u64, sample: &SampleSummary) -> f64 {
     count as f64 * 1000.0 / duration_ms(sample)
 }
 
 /// Rates, oldest first, with a hole where samples are missing.
-fn sparkline<'a>(recent: impl Iterator<Item = &'a RecentSample>) -> Vec<Option<f64>> {
+fn sparkline<'a>(recent: impl Iterator<Item = &'a SampleSummary>) -> Vec<Option<f64>> {
     let mut rates = Vec::new();
     let mut end = None;
     for sample in recent {
@@ -159,7 +160,7 @@ pub fn node_state(state: NodeState) -> api::NodeState {
     }
 }
 
-pub fn latency(sketch: &Sketch) -> api::Latency {
+pub fn latency(sketch: &LatencySketch) -> api::Latency {
     api::Latency {
         p50_ms: sketch.quantile(0.5),
         p90_ms: sketch.quantile(0.9),
@@ -211,7 +212,7 @@ pub fn license(state: &ClusterState, now_ms: u64) -> api::License {
 }
 
 /// A licence at a time.
-pub fn license_of(claims: Option<&Claims>, seats_used: u32, now_ms: u64) -> api::License {
+pub fn license_of(claims: Option<&LicenseClaims>, seats_used: u32, now_ms: u64) -> api::License {
     let status = LicenseStatus::at(claims, now_ms);
     api::License {
         state: match status.state {
@@ -240,7 +241,7 @@ pub fn license_of(claims: Option<&Claims>, seats_used: u32, now_ms: u64) -> api:
     }
 }
 
-pub fn event(event: &Event) -> api::Event {
+pub fn event(event: &ClusterEvent) -> api::Event {
     api::Event {
         index: event.index,
         position: event.position,

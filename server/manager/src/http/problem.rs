@@ -3,7 +3,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api::{PROBLEM_CONTENT_TYPE, Problem};
-use krakend_domain::Rejected;
+use krakend_domain::CommandError;
 use krakend_raft::{ProposeError, ReadError};
 
 use super::problem_types;
@@ -115,29 +115,31 @@ impl IntoResponse for Failure {
     }
 }
 
-impl From<Rejected> for Failure {
-    fn from(rejected: Rejected) -> Self {
+impl From<CommandError> for Failure {
+    fn from(rejected: CommandError) -> Self {
         let (status, kind) = match &rejected {
-            Rejected::NoSuchNode(_) => (StatusCode::NOT_FOUND, "no-such-node"),
-            Rejected::NoSuchFleet(_) => (StatusCode::NOT_FOUND, "no-such-fleet"),
-            Rejected::NoSuchToken => (StatusCode::NOT_FOUND, "no-such-token"),
-            Rejected::StaleParent { .. } => (StatusCode::CONFLICT, "stale-parent"),
-            Rejected::IdempotencyKeyReused { .. } => {
+            CommandError::NoSuchNode(_) => (StatusCode::NOT_FOUND, "no-such-node"),
+            CommandError::NoSuchFleet(_) => (StatusCode::NOT_FOUND, "no-such-fleet"),
+            CommandError::NoSuchToken => (StatusCode::NOT_FOUND, "no-such-token"),
+            CommandError::StaleParent { .. } => (StatusCode::CONFLICT, "stale-parent"),
+            CommandError::IdempotencyKeyReused { .. } => {
                 (StatusCode::UNPROCESSABLE_ENTITY, "idempotency-key-reused")
             }
-            Rejected::NotBootstrapped => (StatusCode::SERVICE_UNAVAILABLE, "not-formed"),
-            Rejected::NoSuchGossipKey => (StatusCode::NOT_FOUND, "no-such-gossip-key"),
-            Rejected::GossipKeyInUse => (StatusCode::CONFLICT, "gossip-key-in-use"),
-            Rejected::FleetInUse { .. } => (StatusCode::CONFLICT, "fleet-in-use"),
-            Rejected::GossipKeyAwaited { .. } => (StatusCode::CONFLICT, "gossip-key-awaited"),
-            Rejected::LastAdminToken => (StatusCode::CONFLICT, "last-admin-token"),
-            Rejected::ClockHeld => (StatusCode::CONFLICT, "clock-held"),
-            Rejected::TooMany { .. } => (StatusCode::CONFLICT, "too-many"),
-            Rejected::Frozen { .. } => (StatusCode::CONFLICT, "frozen"),
-            Rejected::FailedContent { .. } => (StatusCode::CONFLICT, "failed-content"),
-            Rejected::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),
-            Rejected::NoSuchFile(_) => (StatusCode::CONFLICT, "no-such-file"),
-            Rejected::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
+            CommandError::NotBootstrapped => (StatusCode::SERVICE_UNAVAILABLE, "not-formed"),
+            CommandError::NoSuchGossipKey => (StatusCode::NOT_FOUND, "no-such-gossip-key"),
+            CommandError::GossipKeyInUse => (StatusCode::CONFLICT, "gossip-key-in-use"),
+            CommandError::FleetInUse { .. } => (StatusCode::CONFLICT, "fleet-in-use"),
+            CommandError::GossipKeyNotDistributed { .. } => {
+                (StatusCode::CONFLICT, "gossip-key-awaited")
+            }
+            CommandError::LastAdminToken => (StatusCode::CONFLICT, "last-admin-token"),
+            CommandError::ClockHeld => (StatusCode::CONFLICT, "clock-held"),
+            CommandError::TooMany { .. } => (StatusCode::CONFLICT, "too-many"),
+            CommandError::Frozen { .. } => (StatusCode::CONFLICT, "frozen"),
+            CommandError::FailedContent { .. } => (StatusCode::CONFLICT, "failed-content"),
+            CommandError::NoSuchRollout(_) => (StatusCode::NOT_FOUND, "no-such-rollout"),
+            CommandError::NoSuchFile(_) => (StatusCode::CONFLICT, "no-such-file"),
+            CommandError::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
             _ => (StatusCode::CONFLICT, "rejected"),
         };
         Self::new(status, kind, rejected.to_string())

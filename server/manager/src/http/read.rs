@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
-use krakend_domain::{ClusterState, Topic};
+use krakend_domain::{ClusterState, WatchTopic};
 use krakend_raft::StateView;
 use serde::{Deserialize, Serialize};
 
@@ -121,7 +121,7 @@ pub fn parse_wait(text: &str) -> Result<Duration, Failure> {
 }
 
 /// The state to answer from: as fresh as asked, and changed in one of `topics` since the reader's index.
-pub async fn view(api: &Api, read: &Read, topics: &[Topic]) -> Result<StateView, Failure> {
+pub async fn view(api: &Api, read: &Read, topics: &[WatchTopic]) -> Result<StateView, Failure> {
     let Some(after) = read.after else {
         return fresh(api, read.consistency, read.deadline).await;
     };

@@ -15,8 +15,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    AppliedVersion, ClusterState, Millis, NodeRecord, NodeState, Phase, Reason, Topic,
-    VersionRecord, VersionStatus,
+    AppliedVersion, ClusterState, Millis, NodeRecord, NodeState, RolloutPhase, RolloutReason,
+    VersionRecord, VersionStatus, WatchTopic,
 };
 use krakend_raft::StateView;
 use serde::Deserialize;
@@ -68,7 +68,7 @@ pub async fn show(
     Query(query): Query<RolloutQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    const TOPICS: [Topic; 3] = [Topic::Versions, Topic::Nodes, Topic::Fleets];
+    const TOPICS: [WatchTopic; 3] = [WatchTopic::Versions, WatchTopic::Nodes, WatchTopic::Fleets];
     let fleet = fleet_name(&fleet)?;
     let until = match (&query.wait, query.index) {
         (Some(wait), None) => Some(Instant::now() + parse_wait(wait)?),
@@ -167,14 +167,15 @@ fn standings<'a>(
     version: &'a VersionRecord,
 ) -> impl Iterator<Item = (&'a NodeRecord, Standing<'a>)> {
     let failed = state.rollout_of(&version.fleet, version.number);
-    let failed = failed.filter(|it| it.has_failed() || (it.barred && it.phase != Phase::Complete));
+    let failed =
+        failed.filter(|it| it.has_failed() || (it.barred && it.phase != RolloutPhase::Complete));
     let reason = failed.and_then(|it| it.reason.as_ref());
     let members = failed.into_iter().flat_map(|it| it.members());
     let mut tried: BTreeSet<_> = members
         .filter(|it| it.ordered.is_some())
         .map(|it| it.id)
         .collect();
-    tried.extend(reason.and_then(Reason::node).map(|it| it.id));
+    tried.extend(reason.and_then(RolloutReason::node).map(|it| it.id));
     let nodes = state.nodes_of(&version.fleet);
     // A silent ephemeral node is not expected back.
     let is_awaited = |node: &&NodeRecord| {
@@ -253,7 +254,7 @@ fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
         version: version.number,
         digest: version.digest.to_string(),
         state: match (progress.pending, progress.refused) {
-            _ if staged.is_some_and(|it| it.is_under_way()) => api::RolloutState::InProgress,
+            _ if staged.is_some_and(|it| it.is_in_progress()) => api::RolloutState::InProgress,
             _ if staged.is_some_and(|it| it.has_failed()) => api::RolloutState::Refused,
             (0, 0) => api::RolloutState::Complete,
             (0, _) => api::RolloutState::Refused,

@@ -11,8 +11,8 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    CertificateLife, ClusterState, Command, Dependents, Digest, NodeRecord, NodeState,
-    SecretHolder, SecretId, SecretStep, Topic, next_secret_step, plural,
+    CertificateLifetime, ClusterState, Command, Digest, ManagerSecrets, NodeRecord, NodeState,
+    SecretDependents, SecretId, SecretRotationStep, WatchTopic, next_secret_step, plural,
 };
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -57,7 +57,7 @@ pub async fn show(
     Viewer(_): Viewer,
     read: Read,
 ) -> Result<Response, Failure> {
-    let topics = [Topic::Managers, Topic::Nodes, Topic::Tokens];
+    let topics = [WatchTopic::Managers, WatchTopic::Nodes, WatchTopic::Tokens];
     let view = view(&api, &read, &topics).await?;
     let told = known::secrets(&api).await;
     let body = told.unwrap_or_else(|| status(&api, &view.state));
@@ -74,7 +74,7 @@ pub fn status(api: &Api, state: &ClusterState) -> api::SecretStatus {
         dependents(api, state, in_use, id)
     });
     let mut known: Vec<SecretId> = ring.ids();
-    for id in managers.iter().flat_map(|it| it.holds.iter().flatten()) {
+    for id in managers.iter().flat_map(|it| it.secrets.iter().flatten()) {
         if !known.contains(id) {
             known.push(*id);
         }
@@ -92,9 +92,9 @@ pub fn status(api: &Api, state: &ClusterState) -> api::SecretStatus {
 }
 
 /// Where this manager is alone with what it knows.
-fn no_answer(api: &Api, managers: &[SecretHolder]) -> Option<String> {
+fn no_answer(api: &Api, managers: &[ManagerSecrets]) -> Option<String> {
     let leads = api.group.leadership().borrow().is_me;
-    if leads || managers.iter().all(|it| it.holds.is_some()) {
+    if leads || managers.iter().all(|it| it.secrets.is_some()) {
         return None;
     }
     Some(format!(
@@ -103,14 +103,14 @@ fn no_answer(api: &Api, managers: &[SecretHolder]) -> Option<String> {
     ))
 }
 
-fn manager(api: &Api, manager: &SecretHolder) -> api::ManagerSecrets {
+fn manager(api: &Api, manager: &ManagerSecrets) -> api::ManagerSecrets {
     let used = api.group.secrets_used();
     api::ManagerSecrets {
         id: manager.id.to_string(),
         name: manager.name.clone(),
         voter: manager.voter,
         holds: manager
-            .holds
+            .secrets
             .as_ref()
             .map(|held| held.iter().map(ToString::to_string).collect()),
         uses: used.get(&manager.id).map(ToString::to_string),
@@ -122,7 +122,7 @@ fn secret(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> ap
     let held = ring.all().find(|it| it.id == id);
     let nodes: Vec<_> = nodes_on(state, in_use, id).collect();
     let managers = api.group.secret_holders();
-    let holds = |it: &&SecretHolder| it.holds.as_ref().is_some_and(|it| it.contains(&id));
+    let holds = |it: &&ManagerSecrets| it.secrets.as_ref().is_some_and(|it| it.contains(&id));
     api::Secret {
         id: id.to_string(),
         in_use: id == in_use,
@@ -153,10 +153,10 @@ fn nodes_on(
         })
 }
 
-fn dependents(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> Dependents {
+fn dependents(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> SecretDependents {
     let ring = api.trust.ring();
     let held = ring.all().find(|it| it.id == id);
-    Dependents {
+    SecretDependents {
         gossip_keys: gossip_keys(state, id),
         nodes: nodes_on(state, in_use, id).count(),
         join_tokens: held.map_or(0, |it| join_tokens(state, it)),
@@ -188,23 +188,25 @@ fn api_tokens(state: &ClusterState, held: &Held) -> usize {
     derived.count()
 }
 
-fn text(step: &SecretStep) -> String {
+fn text(step: &SecretRotationStep) -> String {
     match step {
-        SecretStep::Nothing => "nothing to do: every manager holds the one secret in use".into(),
-        SecretStep::Add { id, to } => format!(
+        SecretRotationStep::Nothing => {
+            "nothing to do: every manager holds the one secret in use".into()
+        }
+        SecretRotationStep::Add { id, to } => format!(
             "put the secret {id} into the secret file of {}, as the first line; it is noticed within seconds",
             to.join(", ")
         ),
-        SecretStep::Rotate { id } => {
+        SecretRotationStep::Rotate { id } => {
             format!("every voter holds {id}: run `krakend-cluster-manager secret rotate` to use it")
         }
-        SecretStep::Wait { id, by } => format!(
+        SecretRotationStep::Wait { id, dependents: by } => format!(
             "the old secret {id} is still needed by {} without a new certificate, {} and {} (see `keyring list`): wait, or remove them",
             plural(by.nodes, "node"),
             plural(by.join_tokens, "usable join token"),
             plural(by.gossip_keys, "gossip key")
         ),
-        SecretStep::Remove { id, from } => format!(
+        SecretRotationStep::Remove { id, from } => format!(
             "nobody needs the old secret {id}: remove it from the secret file of {}",
             from.join(", ")
         ),
@@ -291,13 +293,13 @@ pub fn alarm(api: &Api, state: &ClusterState) -> Option<api::Alarm> {
 /// Nodes that should run and have not renewed in time.
 fn late_nodes(
     state: &ClusterState,
-    life: CertificateLife,
+    life: CertificateLifetime,
     now_ms: u64,
 ) -> impl Iterator<Item = &NodeRecord> {
     state.nodes().filter(move |node| {
         let runs = matches!(node.state, NodeState::Active | NodeState::Unreachable);
         let certificate = state.certificate(node.id);
-        runs && certificate.is_some_and(|it| life.is_late(it.not_after_ms, now_ms))
+        runs && certificate.is_some_and(|it| life.is_renewal_overdue(it.not_after_ms, now_ms))
     })
 }
 

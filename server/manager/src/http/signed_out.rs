@@ -93,7 +93,7 @@ impl Seen {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{AuditActor, AuditVia, Command, GatewayKind};
+    use krakend_domain::{AuditActor, AuditChannel, Command, GatewayKind};
 
     use super::*;
     use crate::tested::Group;
@@ -105,7 +105,7 @@ mod tests {
                 name: "reader".into(),
                 role: None,
                 address: None,
-                via: AuditVia::Web,
+                via: AuditChannel::Web,
                 request: "DELETE /v1/session".into(),
                 action: None,
             },

@@ -10,9 +10,9 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{
-    Cells, ClusterState, FleetName, MINUTE_MS, Merged, NodeId, NodeRow, NodeState, RecentSample,
-    Row, SeriesRow, Sketch, StatisticsAnswer, StatisticsQuery as Asked, StepFigures, Topic,
-    query_statistics,
+    ClusterState, FleetName, LatencySketch, MINUTE_MS, MergedSeries, NodeId, NodeRow, NodeState,
+    PackedSeries, SampleSummary, StatisticsQuery as Asked, StatisticsResult, StepTotals,
+    TimeSeriesRow, TotalsRow, WatchTopic, query_statistics,
 };
 
 use super::{
@@ -48,11 +48,11 @@ pub async fn query(
     read: Read,
 ) -> Result<Response, Failure> {
     let now = clock::now_ms();
-    let view = view(&api, &read, &[Topic::Statistics]).await?;
+    let view = view(&api, &read, &[WatchTopic::Statistics]).await?;
     query.settle(&view.state);
     let mut asked = understood(query.clone(), now)?;
     let state = view.state.clone();
-    let from_leader = match asked.fit(&state, query.step.is_some()) {
+    let from_leader = match asked.fit_to_retention(&state, query.step.is_some()) {
         Ok(()) if asked.needs_leader() => last_minutes::ask(&api, &query).await.map(Some),
         fits => fits.map(|()| None).map_err(bad_range),
     };
@@ -84,7 +84,7 @@ pub fn live(
     state: &ClusterState,
     fleet: &FleetName,
     now: u64,
-) -> (Option<f64>, Option<f64>, Sketch) {
+) -> (Option<f64>, Option<f64>, LatencySketch) {
     live_of(state, fleet, None, now)
 }
 
@@ -93,20 +93,20 @@ fn live_of(
     fleet: &FleetName,
     only: Option<NodeId>,
     now: u64,
-) -> (Option<f64>, Option<f64>, Sketch) {
+) -> (Option<f64>, Option<f64>, LatencySketch) {
     let (mut requests, mut errors, mut any) = (0.0, 0.0, false);
-    let mut sketch = Sketch::default();
+    let mut sketch = LatencySketch::default();
     let newest = state
         .nodes()
         .filter(|node| node.fleet == *fleet && node.state == NodeState::Active)
         .filter(|node| only.is_none_or(|only| only == node.id))
-        .filter_map(|node| state.recent(node.id)?.back())
-        .filter(|sample: &&RecentSample| now.saturating_sub(sample.end_ms) < LIVE_WITHIN_MS);
+        .filter_map(|node| state.recent_samples(node.id)?.back())
+        .filter(|sample: &&SampleSummary| now.saturating_sub(sample.end_ms) < LIVE_WITHIN_MS);
     for sample in newest {
         let seconds = sample.end_ms.saturating_sub(sample.start_ms).max(1) as f64 / 1000.0;
         requests += sample.requests as f64 / seconds;
         errors += sample.errors as f64 / seconds;
-        sketch.merge(&sample.latency.sketch());
+        sketch.merge(&sample.latency.decode());
         any = true;
     }
     (any.then_some(requests), any.then_some(errors), sketch)
@@ -115,7 +115,7 @@ fn live_of(
 pub(super) fn shown(
     state: &ClusterState,
     asked: &Asked,
-    found: &StatisticsAnswer,
+    found: &StatisticsResult,
     now: u64,
 ) -> api::Statistics {
     let (now_requests_per_s, now_errors_per_s, now_sketch) =
@@ -178,7 +178,7 @@ pub(super) fn shown(
 }
 
 /// The percentiles that are told.
-pub fn merged_latency(merged: &Merged) -> api::Latency {
+pub fn merged_latency(merged: &MergedSeries) -> api::Latency {
     api::Latency {
         p50_ms: merged.quantile(0.5),
         p90_ms: merged.quantile(0.9),
@@ -187,7 +187,7 @@ pub fn merged_latency(merged: &Merged) -> api::Latency {
     }
 }
 
-fn totals(merged: &Merged) -> api::Totals {
+fn totals(merged: &MergedSeries) -> api::Totals {
     api::Totals {
         requests: merged.requests(),
         status_2xx: merged.class(2),
@@ -198,7 +198,7 @@ fn totals(merged: &Merged) -> api::Totals {
     }
 }
 
-fn endpoint(row: &Row) -> api::EndpointTotals {
+fn endpoint(row: &TotalsRow) -> api::EndpointTotals {
     api::EndpointTotals {
         endpoint: row.first.clone(),
         method: row.second.clone(),
@@ -214,12 +214,12 @@ fn counts_timeouts(state: &ClusterState, node: NodeId) -> bool {
         .is_some_and(|node| node.gateway.counts_timeouts())
 }
 
-fn backend(row: &Row, counted: bool) -> api::BackendTotals {
+fn backend(row: &TotalsRow, counted: bool) -> api::BackendTotals {
     api::BackendTotals {
         host: row.first.clone(),
         url_pattern: row.second.clone(),
-        calls: row.merged.counter(Cells::CALLS),
-        errors: row.merged.counter(Cells::ERRORS),
+        calls: row.merged.counter(PackedSeries::CALLS),
+        errors: row.merged.counter(PackedSeries::ERRORS),
         timeouts: row.merged.timeouts(counted),
         latency: merged_latency(&row.merged),
         points: Vec::new(),
@@ -227,31 +227,31 @@ fn backend(row: &Row, counted: bool) -> api::BackendTotals {
 }
 
 /// The row over time, if it is among those of which that is told.
-fn points_of(row: &Row, series: &[SeriesRow]) -> Vec<api::SeriesPoint> {
+fn points_of(row: &TotalsRow, series: &[TimeSeriesRow]) -> Vec<api::SeriesPoint> {
     let names = (&row.first, &row.second);
     let found = series.iter().find(|it| (&it.first, &it.second) == names);
     let steps = found.into_iter().flat_map(|it| &it.steps);
-    let point = |(start, merged): (&u64, &Merged)| api::SeriesPoint {
+    let point = |(start, merged): (&u64, &MergedSeries)| api::SeriesPoint {
         start: rfc3339(*start),
-        requests: merged.counter(Cells::CALLS),
-        errors: merged.counter(Cells::ERRORS),
+        requests: merged.counter(PackedSeries::CALLS),
+        errors: merged.counter(PackedSeries::ERRORS),
         latency: merged_latency(merged),
     };
     steps.map(point).collect()
 }
 
-fn backend_point(start_ms: u64, merged: &Merged, counted: bool) -> api::BackendPoint {
+fn backend_point(start_ms: u64, merged: &MergedSeries, counted: bool) -> api::BackendPoint {
     api::BackendPoint {
         start: rfc3339(start_ms),
-        calls: merged.counter(Cells::CALLS),
-        errors: merged.counter(Cells::ERRORS),
+        calls: merged.counter(PackedSeries::CALLS),
+        errors: merged.counter(PackedSeries::ERRORS),
         timeouts: merged.timeouts(counted),
         latency: merged_latency(merged),
     }
 }
 
-fn series(row: &SeriesRow) -> api::EndpointSeries {
-    let point = |(start, merged): (&u64, &Merged)| api::SeriesPoint {
+fn series(row: &TimeSeriesRow) -> api::EndpointSeries {
+    let point = |(start, merged): (&u64, &MergedSeries)| api::SeriesPoint {
         start: rfc3339(*start),
         requests: merged.requests(),
         errors: merged.class(5),
@@ -293,7 +293,7 @@ fn point(
     reported: &Reported,
     start_ms: u64,
     step_ms: u64,
-    step: &StepFigures,
+    step: &StepTotals,
     now: u64,
 ) -> api::StatisticsPoint {
     let end_ms = start_ms + step_ms;
@@ -332,7 +332,7 @@ fn node(state: &ClusterState, row: &NodeRow, (from, to): (u64, u64)) -> Option<a
             .collect(),
         missing_ms,
         reported_until: reported.map(rfc3339),
-        requests_over_time: Some(row.parts.iter().map(rate).collect()),
+        requests_over_time: Some(row.buckets.iter().map(rate).collect()),
     })
 }
 
@@ -343,7 +343,7 @@ fn rate((requests, covered_ms): &(u64, u64)) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{GatewayKind, Order};
+    use krakend_domain::{GatewayKind, RowSortOrder};
 
     use super::*;
     use crate::tested::{Group, NODE, START};
@@ -364,7 +364,7 @@ mod tests {
                 to_ms: from_ms + MINUTE_MS,
                 step_ms: MINUTE_MS,
                 top: None,
-                order: Order::Requests,
+                order: RowSortOrder::Requests,
             };
             let found = query_statistics(&group.state, &asked);
             shown(&group.state, &asked, &found, group.now)

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use krakend_domain::{ClusterState, Command, Digest, EventKind, Rejected};
+use krakend_domain::{ClusterState, Command, CommandError, Digest, EventKind};
 use krakend_raft::{MemberStatus, ProposeError};
 use sha2::Digest as _;
 use uuid::Uuid;
@@ -34,7 +34,7 @@ fn digest(id: Uuid) -> Digest {
 /// The group cannot say at the moment.
 pub async fn begun(api: &Api, key: &str, deadline: Instant) -> Result<Option<Begun>, Failure> {
     let view = api.group.linearizable(deadline).await?;
-    let Some(noted) = view.state.first_answer(&note(key)) else {
+    let Some(noted) = view.state.idempotency_record(&note(key)) else {
         return Ok(None);
     };
     let members = api.group.status().members;
@@ -60,7 +60,7 @@ pub async fn begin(api: &Api, key: &str, to: Uuid, deadline: Instant) -> Result<
     match api.group.propose(command, deadline).await {
         // Of an attempt at the same time, or of one whose choice has left the group.
         Err(ProposeError::Rejected {
-            rejected: Rejected::IdempotencyKeyReused { .. },
+            rejected: CommandError::IdempotencyKeyReused { .. },
             ..
         }) => Ok(()),
         noted => Ok(noted.map(drop)?),

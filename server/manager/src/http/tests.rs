@@ -10,7 +10,7 @@ use axum::{
     response::Response,
 };
 use http_body_util::BodyExt;
-use krakend_domain::{Command, Digest, Role, TokenRecord};
+use krakend_domain::{Command, Digest, TokenRecord, TokenRole};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tower::ServiceExt;
@@ -232,7 +232,7 @@ async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_
     let create = Command::CreateToken(TokenRecord {
         id,
         name: "reader".into(),
-        role: Role::Viewer,
+        role: TokenRole::Viewer,
         sha256: Digest(Sha256::digest(b"reader").into()),
         created_by: "admin".into(),
         expires_ms: None,
@@ -287,7 +287,7 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
         let create = Command::CreateToken(TokenRecord {
             id,
             name: "robot".into(),
-            role: Role::Viewer,
+            role: TokenRole::Viewer,
             sha256: Digest(Sha256::digest(text(id).as_bytes()).into()),
             created_by: "admin".into(),
             expires_ms,

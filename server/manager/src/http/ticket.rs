@@ -39,7 +39,7 @@ pub fn redeem(ring: &Ring, state: &ClusterState, text: &str, now_ms: u64) -> Opt
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, GatewayKind, Role, SecretRecord, TokenRecord};
+    use krakend_domain::{Command, GatewayKind, SecretRecord, TokenRecord, TokenRole};
     use uuid::Uuid;
 
     use super::*;
@@ -63,7 +63,7 @@ mod tests {
         group.apply(Command::CreateToken(TokenRecord {
             id: READER,
             name: "reader".into(),
-            role: Role::Viewer,
+            role: TokenRole::Viewer,
             sha256: Digest([9; 32]),
             created_by: "admin".into(),
             expires_ms: None,

@@ -8,7 +8,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Applied, Command, Digest, Role, TokenRecord, TokenScope, Topic};
+use krakend_domain::{
+    Command, CommandOutput, Digest, TokenRecord, TokenRole, TokenScope, WatchTopic,
+};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use sha2::Digest as _;
@@ -99,7 +101,7 @@ pub async fn list(
     Query(query): Query<ListQuery>,
     read: Read,
 ) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[Topic::Tokens]).await?;
+    let view = view(&api, &read, &[WatchTopic::Tokens]).await?;
     let (page, next_cursor) = query.page(view.state.tokens(), |token| token.id);
     let tokens = page.into_iter();
     let tokens = tokens.map(|token| shown(token, view.state.token_scope(token.id), None));
@@ -185,9 +187,9 @@ pub async fn create(
         id,
         name: asked.name,
         role: match asked.role {
-            api::Role::Viewer => Role::Viewer,
-            api::Role::Operator => Role::Operator,
-            api::Role::Admin => Role::Admin,
+            api::Role::Viewer => TokenRole::Viewer,
+            api::Role::Operator => TokenRole::Operator,
+            api::Role::Admin => TokenRole::Admin,
         },
         sha256: Digest(sha2::Sha256::digest(text.as_bytes()).into()),
         created_by: caller.name.clone(),
@@ -239,7 +241,7 @@ pub fn text_gone(id: Uuid) -> Failure {
 /// Id and expiry of the token that was made: of the first one, when the request was repeated.
 pub fn created(written: &Written) -> Result<(Uuid, Option<u64>), Failure> {
     match written.applied {
-        Applied::TokenCreated { id, expires_ms } => Ok((id, expires_ms)),
+        CommandOutput::TokenCreated { id, expires_ms } => Ok((id, expires_ms)),
         _ => Err(Failure::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",

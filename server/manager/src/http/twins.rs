@@ -51,9 +51,9 @@ pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
         let members = api.group.status().members;
         let manager = members.iter().find(|it| it.id == id.0);
         let name = match (state.node(id), manager) {
-            (Some(node), _) => format!("{} ({})", node.name, id.krakend()),
+            (Some(node), _) => format!("{} ({})", node.name, id.to_prefixed_string()),
             (None, Some(manager)) => format!("the manager {} ({})", manager.node.name, id.0),
-            (None, None) => id.krakend(),
+            (None, None) => id.to_prefixed_string(),
         };
         api::Alarm {
             kind: "duplicate-id".into(),

@@ -6,7 +6,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode},
     response::{IntoResponse, Response},
 };
-use krakend_domain::{Applied, Command, Digest, Rejected};
+use krakend_domain::{Command, CommandError, CommandOutput, Digest};
 use krakend_raft::ProposeError;
 use sha2::{Digest as _, Sha256};
 
@@ -18,7 +18,7 @@ const MAX_KEY: usize = 255;
 #[derive(Debug)]
 pub struct Written {
     pub index: u64,
-    pub applied: Applied,
+    pub applied: CommandOutput,
     /// The first answer to this Idempotency-Key, given again.
     pub replayed: bool,
 }
@@ -27,7 +27,7 @@ pub struct Written {
 #[derive(Debug)]
 pub enum Refused {
     /// Decided by the state.
-    Rejected(Rejected),
+    Rejected(CommandError),
     Failure(Failure),
 }
 
@@ -178,9 +178,9 @@ pub fn audited(caller: &Caller, command: Command) -> Command {
     }
 }
 
-fn replayed(index: u64, applied: Applied) -> Result<Written, Refused> {
+fn replayed(index: u64, applied: CommandOutput) -> Result<Written, Refused> {
     match applied {
-        Applied::Replayed { index, result } => match *result {
+        CommandOutput::Replayed { index, result } => match *result {
             Ok(applied) => Ok(Written {
                 index,
                 applied,
@@ -218,14 +218,14 @@ pub async fn first(
     let key = key(caller, headers).ok()??;
     let deadline = deadline(headers).ok()?;
     let view = api.group.linearizable(deadline).await.ok()?;
-    let first = view.state.first_answer(&key)?;
+    let first = view.state.idempotency_record(&key)?;
     if first.request != digest(request) {
         let index = first.index;
-        return Some(Err(Refused::Rejected(Rejected::IdempotencyKeyReused {
+        return Some(Err(Refused::Rejected(CommandError::IdempotencyKeyReused {
             index,
         })));
     }
-    let answer = Applied::Replayed {
+    let answer = CommandOutput::Replayed {
         index: first.index,
         result: Box::new(first.result.clone()),
     };
@@ -276,7 +276,7 @@ mod tests {
         Caller {
             id: Uuid::from_u128(id),
             name: "same".into(),
-            role: krakend_domain::Role::Admin,
+            role: krakend_domain::TokenRole::Admin,
             expires_ms: None,
             origin: super::super::access::Origin::default(),
             scope: None,

@@ -2,27 +2,29 @@
 
 use std::fmt::Write;
 
-use krakend_domain::{Cells, ClusterState, Kind, Merged, Millis, NodeId, Tier};
+use krakend_domain::{
+    ClusterState, MergedSeries, Millis, NodeId, PackedSeries, SeriesKind, WindowTier,
+};
 
 /// The points of one minute: of fleets, their endpoints and backends, and nodes. Times are milliseconds.
 pub fn minute(state: &ClusterState, start_ms: Millis) -> String {
     let mut out = String::new();
-    for (key, window) in state.windows_at(Tier::FleetMinute, start_ms) {
+    for (key, window) in state.windows_at(WindowTier::FleetMinute, start_ms) {
         let fleet = [("fleet", key.fleet.to_string())];
         for cells in window.series() {
-            let mut merged = Merged::default();
+            let mut merged = MergedSeries::default();
             merged.add(&cells);
             let (first, second) = (cells.first.to_owned(), cells.second.to_owned());
             let [fleet] = fleet.clone();
             match cells.kind {
-                Kind::Total => point(
+                SeriesKind::Total => point(
                     &mut out,
                     "krakend_fleet",
                     &[fleet],
                     &requests(&merged),
                     start_ms,
                 ),
-                Kind::Endpoint => {
+                SeriesKind::Endpoint => {
                     let tags = [fleet, ("endpoint", first), ("method", second)];
                     point(
                         &mut out,
@@ -32,7 +34,7 @@ pub fn minute(state: &ClusterState, start_ms: Millis) -> String {
                         start_ms,
                     );
                 }
-                Kind::Backend => {
+                SeriesKind::Backend => {
                     let tags = [fleet, ("host", first), ("url_pattern", second)];
                     point(
                         &mut out,
@@ -45,9 +47,9 @@ pub fn minute(state: &ClusterState, start_ms: Millis) -> String {
             }
         }
     }
-    for (key, window) in state.windows_at(Tier::NodeMinute, start_ms) {
-        let mut merged = Merged::default();
-        if let Some(cells) = window.find(Kind::Total, "", "") {
+    for (key, window) in state.windows_at(WindowTier::NodeMinute, start_ms) {
+        let mut merged = MergedSeries::default();
+        if let Some(cells) = window.find(SeriesKind::Total, "", "") {
             merged.add(&cells);
         }
         let header = window.header();
@@ -62,7 +64,7 @@ pub fn minute(state: &ClusterState, start_ms: Millis) -> String {
         let tags = [
             ("fleet", key.fleet.to_string()),
             ("node", name(state, key.node_id)),
-            ("id", key.node_id.krakend().to_string()),
+            ("id", key.node_id.to_prefixed_string().to_string()),
         ];
         point(&mut out, "krakend_node", &tags, &fields, start_ms);
     }
@@ -71,7 +73,7 @@ pub fn minute(state: &ClusterState, start_ms: Millis) -> String {
 
 fn name(state: &ClusterState, id: NodeId) -> String {
     let name = state.node_name(id);
-    name.map_or_else(|| id.krakend().to_string(), Into::into)
+    name.map_or_else(|| id.to_prefixed_string().to_string(), Into::into)
 }
 
 type Fields = Vec<(&'static str, String)>;
@@ -81,7 +83,7 @@ fn integer(value: u64) -> String {
     format!("{}i", value.min(i64::MAX as u64))
 }
 
-fn percentiles(merged: &Merged, fields: &mut Fields) {
+fn percentiles(merged: &MergedSeries, fields: &mut Fields) {
     for (name, q) in [
         ("p50_ms", 0.5),
         ("p90_ms", 0.9),
@@ -94,7 +96,7 @@ fn percentiles(merged: &Merged, fields: &mut Fields) {
     }
 }
 
-fn requests(merged: &Merged) -> Fields {
+fn requests(merged: &MergedSeries) -> Fields {
     let mut fields = vec![("requests", integer(merged.requests()))];
     for (name, class) in [
         ("status_2xx", 2),
@@ -109,10 +111,10 @@ fn requests(merged: &Merged) -> Fields {
     fields
 }
 
-fn calls(merged: &Merged, counts_timeouts: bool) -> Fields {
+fn calls(merged: &MergedSeries, counts_timeouts: bool) -> Fields {
     let mut fields = vec![
-        ("calls", integer(merged.counter(Cells::CALLS))),
-        ("errors", integer(merged.counter(Cells::ERRORS))),
+        ("calls", integer(merged.counter(PackedSeries::CALLS))),
+        ("errors", integer(merged.counter(PackedSeries::ERRORS))),
     ];
     let timeouts = merged.timeouts(counts_timeouts);
     fields.extend(timeouts.map(|count| ("timeouts", integer(count))));

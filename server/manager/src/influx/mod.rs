@@ -8,7 +8,7 @@ mod send;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use krakend_domain::{ClusterState, Command, MINUTE_MS, Millis, Tier};
+use krakend_domain::{ClusterState, Command, MINUTE_MS, Millis, WindowTier};
 use krakend_raft::GroupHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -85,7 +85,7 @@ fn plan(state: &ClusterState) -> Option<Plan> {
     };
     let late = meta.late.iter().take(MINUTES_AT_ONCE);
     let late: Vec<_> = late.map(|(minute, _)| *minute).collect();
-    let windows = state.windows_from(Tier::FleetMinute, from);
+    let windows = state.windows_from(WindowTier::FleetMinute, from);
     let starts = windows.map(|(key, _)| key.start_ms);
     let mut minutes: Vec<_> = starts.take_while(|start| *start < folded).collect();
     minutes.dedup();
@@ -119,7 +119,7 @@ async fn step(group: &GroupHandle, sender: &mut Sender) -> Result<bool> {
     let command = Command::ReportExport {
         until_ms: plan.until_ms,
         late: plan.late,
-        seen: view.applied_index,
+        exported_index: view.applied_index,
     };
     propose(group, command)
         .await

@@ -23,7 +23,7 @@ impl Group {
         self.apply(Command::ReportExport {
             until_ms: plan.until_ms,
             late: plan.late,
-            seen: self.index,
+            exported_index: self.index,
         });
         Some(minutes)
     }

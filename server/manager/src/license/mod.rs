@@ -6,7 +6,7 @@ mod key;
 mod tests;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use krakend_domain::{Claims, ClusterState};
+use krakend_domain::{ClusterState, LicenseClaims};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -25,7 +25,7 @@ const MAX_TIME_S: u64 = 253_402_300_799;
 /// A licence whose signature verifies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct License {
-    pub claims: Claims,
+    pub claims: LicenseClaims,
     /// The only groups that may install it; any where there is none.
     pub groups: Vec<String>,
 }
@@ -275,7 +275,7 @@ impl WireClaims {
 
     fn into_license(self) -> License {
         License {
-            claims: Claims {
+            claims: LicenseClaims {
                 subscriber: self.sub,
                 level: self.level,
                 max_nodes: self.max_nodes,

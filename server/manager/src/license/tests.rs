@@ -9,7 +9,7 @@ const NOW: u64 = 1_800_000_000_000;
 
 fn license() -> License {
     License {
-        claims: Claims {
+        claims: LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
             max_nodes: 7,

@@ -142,13 +142,13 @@ fn names(votes: &[Vote], takes: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::Claims;
+    use krakend_domain::LicenseClaims;
     use uuid::Uuid;
 
     use super::*;
 
     fn license() -> License {
-        let claims = Claims {
+        let claims = LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
             max_nodes: 12,

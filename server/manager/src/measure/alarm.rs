@@ -52,7 +52,7 @@ pub fn own(measure: &Measure) -> Vec<OwnAlarm> {
     }
     let now_ms = measure.group.look(clock::decide_ms);
     let end_ms = measure.trust.not_after_ms();
-    if measure.trust.life.is_late(end_ms, now_ms) {
+    if measure.trust.life.is_renewal_overdue(end_ms, now_ms) {
         let text = format!("its certificate expires at {}", rfc3339(end_ms));
         alarms.push(alarm("certificate-expiring", now_ms, text));
     }

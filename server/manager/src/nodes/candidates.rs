@@ -231,7 +231,7 @@ async fn ask(port: &NodePort, node_id: NodeId, question: CheckDocument) -> Optio
     if !answer.problem.is_empty() {
         tracing::debug!(
             "{} did not check a document: {}",
-            node_id.krakend(),
+            node_id.to_prefixed_string(),
             answer.problem
         );
         return None;

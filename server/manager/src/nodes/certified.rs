@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use krakend_domain::{
-    CertificateLife, ClusterState, Command, FleetName, NodeCertificate, NodeId, SecretId,
+    CertificateLifetime, ClusterState, Command, FleetName, NodeCertificate, NodeId, SecretId,
 };
 use krakend_proto::{
     node as wire,
@@ -130,7 +130,7 @@ fn judge(port: &NodePort, chain: &[CertificateDer<'_>]) -> Result<Certified, Unf
 
 fn outlived(port: &NodePort, not_after_ms: u64) -> Result<(), Unfit> {
     let now_ms = clock::decide_ms(&port.group.stale().state);
-    if CertificateLife::may_renew(not_after_ms, now_ms) {
+    if CertificateLifetime::may_renew(not_after_ms, now_ms) {
         return Ok(());
     }
     Err(refused(
@@ -138,7 +138,7 @@ fn outlived(port: &NodePort, not_after_ms: u64) -> Result<(), Unfit> {
         format!(
             "this node's certificate expired at {}, more than {} days ago: put a new join token (`krakend-cluster-manager token create-join`) into the node's join token file; it enrols again automatically and keeps its id",
             clock::rfc3339(not_after_ms),
-            CertificateLife::GRACE_MS / DAY_MS
+            CertificateLifetime::GRACE_MS / DAY_MS
         ),
     ))
 }
@@ -154,7 +154,7 @@ pub fn issue(
     if let Some(id) = port.trust.lacks(&port.group) {
         return Err(Status::unavailable(crate::trust::missing_text(id)));
     }
-    let end_ms = clock::decide_ms(&port.group.stale().state) + port.trust.life.life_ms;
+    let end_ms = clock::decide_ms(&port.group.stale().state) + port.trust.life.lifetime_ms;
     let ring = port.trust.ring();
     let issued = ring
         .in_use()
@@ -187,7 +187,10 @@ pub async fn renew(
     }
     let fleet = known.as_ref().unwrap_or(&certified.fleet);
     let certificate_pem = issue(port, node_id, fleet, &request.csr_pem)?;
-    tracing::info!("renewed the certificate of {}", node_id.krakend());
+    tracing::info!(
+        "renewed the certificate of {}",
+        node_id.to_prefixed_string()
+    );
     Ok(wire::RenewResponse { certificate_pem })
 }
 
@@ -240,7 +243,11 @@ pub async fn metrics_address(port: &NodePort, node_id: NodeId, address: &str) {
 pub fn is_due(port: &NodePort, certificate: &NodeCertificate) -> bool {
     let now_ms = clock::decide_ms(&port.group.stale().state);
     let in_use: SecretId = port.trust.ring().in_use().id;
-    certificate.secret != in_use || port.trust.life.is_due(certificate.not_after_ms, now_ms)
+    certificate.secret != in_use
+        || port
+            .trust
+            .life
+            .is_renewal_due(certificate.not_after_ms, now_ms)
 }
 
 /// Whom a node believes, and whether it should fetch a new certificate.
@@ -254,7 +261,7 @@ pub fn trust(port: &NodePort, certificate: &NodeCertificate) -> wire::Trust {
         renew: is_due(port, certificate),
         spread_ms: spread_ms
             .min(MAX_SPREAD_MS)
-            .min(port.trust.life.life_ms / 12),
+            .min(port.trust.life.lifetime_ms / 12),
         time_ms: clock::decide_ms(&state),
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use krakend_domain::{Capability, Digest, StoredFile, VersionRecord};
+use krakend_domain::{Digest, NodeCapability, StoredBundleFile, VersionRecord};
 use sha2::Digest as _;
 use tokio::sync::OnceCell;
 
@@ -21,16 +21,18 @@ const KEPT_FOR: Duration = Duration::from_secs(10);
 pub struct Unpacked {
     pub body: Bytes,
     pub sha256: Digest,
-    required: Arc<OnceCell<BTreeSet<Capability>>>,
+    required: Arc<OnceCell<BTreeSet<NodeCapability>>>,
 }
 
 impl Unpacked {
     /// Worked out once, and only where some node lacks a capability.
-    pub async fn required_capabilities(&self) -> BTreeSet<Capability> {
+    pub async fn required_capabilities(&self) -> BTreeSet<NodeCapability> {
         let required = self.required.get_or_init(|| async {
             let body = self.body.clone();
             let required = tokio::task::spawn_blocking(move || required_capabilities(&body));
-            required.await.unwrap_or_else(|_| Capability::ALL.into())
+            required
+                .await
+                .unwrap_or_else(|_| NodeCapability::ALL.into())
         });
         required.await.clone()
     }
@@ -59,7 +61,7 @@ impl Documents {
             .await
     }
 
-    pub async fn file(&self, sha256: Digest, file: &StoredFile) -> Result<Unpacked, String> {
+    pub async fn file(&self, sha256: Digest, file: &StoredBundleFile) -> Result<Unpacked, String> {
         self.unpacked(Key::File(sha256), &file.body).await
     }
 

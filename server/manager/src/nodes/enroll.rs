@@ -6,7 +6,8 @@ use std::{
 };
 
 use krakend_domain::{
-    Applied, ClusterState, Command, Digest, FleetName, NodeId, NodeState, Rejected, TokenId,
+    ClusterState, Command, CommandError, CommandOutput, Digest, FleetName, NodeId, NodeState,
+    TokenId,
 };
 use krakend_proto::{node as wire, uuid_from};
 use krakend_raft::ProposeError;
@@ -59,7 +60,10 @@ pub async fn enroll(
         )
     };
     let certificate_pem = issue(port, node_id, &fleet, &request.csr_pem)?;
-    tracing::info!("certified {} for fleet {fleet}", node_id.krakend());
+    tracing::info!(
+        "certified {} for fleet {fleet}",
+        node_id.to_prefixed_string()
+    );
     Ok(wire::EnrollResponse {
         node_id: node_id.0.as_bytes().to_vec().into(),
         certificate_pem,
@@ -92,7 +96,7 @@ async fn spend_token(
         node_id,
     };
     match let_in(port, (token_id, secret_sha256), &request.nonce, command).await? {
-        Applied::Enrolled { fleet } => Ok((node_id, fleet)),
+        CommandOutput::Enrolled { fleet } => Ok((node_id, fleet)),
         other => Err(Status::internal(format!("unexpected answer {other:?}"))),
     }
 }
@@ -165,7 +169,7 @@ async fn known(
     let state = port.group.stale().state;
     let ended = Ended::of_join_token(&state, &port.trust.ring(), (id, &secret_sha256));
     Err(Status::permission_denied(match ended {
-        Ended::Unknown => Rejected::JoinTokenUnknown.to_string(),
+        Ended::Unknown => CommandError::JoinTokenUnknown.to_string(),
         ended => format!(
             "{ended}: create another with `krakend-cluster-manager token create-join`, or for a manager with `managers add`"
         ),
@@ -178,7 +182,7 @@ async fn let_in(
     token: (TokenId, Digest),
     nonce: &[u8],
     enroll: Command,
-) -> Result<Applied, Status> {
+) -> Result<CommandOutput, Status> {
     let until = Instant::now() + LET_IN_WITHIN;
     let command = match nonce.len() {
         // Of an earlier version.
@@ -186,10 +190,10 @@ async fn let_in(
         NONCE_BYTES => once(port, token, (nonce, until), enroll).await?,
         _ => return Err(Status::invalid_argument("a nonce has 32 bytes")),
     };
-    let denied = |rejected: Rejected| Status::permission_denied(rejected.to_string());
+    let denied = |rejected: CommandError| Status::permission_denied(rejected.to_string());
     match port.group.propose(command, until).await {
         Ok(proposed) => match proposed.applied {
-            Applied::Replayed { result, .. } => result.map_err(denied),
+            CommandOutput::Replayed { result, .. } => result.map_err(denied),
             applied => Ok(applied),
         },
         Err(ProposeError::Rejected { rejected, .. }) => Err(denied(rejected)),
@@ -213,7 +217,7 @@ async fn once(
     let now_ms = clock::decide_ms(&state);
     // One that was revoked is not there any more, whomever it let in.
     let known = state.join_token(token_id).is_some_and(|token| {
-        let is_good = token.is_usable(now_ms) || state.first_answer(&key).is_some();
+        let is_good = token.is_usable(now_ms) || state.idempotency_record(&key).is_some();
         token.secret_sha256 == secret_sha256 && is_good
     });
     Ok(match known {
@@ -247,7 +251,7 @@ async fn choose_id(port: &NodePort, wanted: &[u8]) -> Result<NodeId, Status> {
         // A new id would take a second seat.
         Some(_) => Err(Status::unavailable(format!(
             "{} counts as running until its grace period is over: try again then",
-            wanted.krakend()
+            wanted.to_prefixed_string()
         ))),
         None => Ok(NodeId(Uuid::new_v4())),
     }
@@ -348,7 +352,8 @@ mod tests {
         }
         let left = |nonce: &[u8]| {
             let key = key(id, nonce);
-            port.group.look(|state| state.first_answer(&key).is_some())
+            port.group
+                .look(|state| state.idempotency_record(&key).is_some())
         };
         assert!(left(&one) && !left(&other), "who is refused leaves no key");
 

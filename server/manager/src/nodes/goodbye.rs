@@ -29,7 +29,7 @@ pub(super) async fn leave(
     propose(&port.group, command)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
-    tracing::info!("{} left", node_id.krakend());
+    tracing::info!("{} left", node_id.to_prefixed_string());
     Ok(())
 }
 

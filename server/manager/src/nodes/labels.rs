@@ -1,6 +1,6 @@
 //! The labels that a node's settings give it.
 
-use krakend_domain::{Command, Labels, NodeId, ROLLOUT_LEVEL, is_label_key};
+use krakend_domain::{Command, NodeId, NodeLabels, ROLLOUT_LEVEL, is_label_key};
 use krakend_proto::node::Hello;
 
 use super::{NodePort, session::short};
@@ -10,16 +10,16 @@ use crate::propose::propose;
 const MAX_LABELS: usize = 32;
 const MAX_VALUE: usize = 63;
 
-pub fn of(hello: &Hello) -> Labels {
+pub fn of(hello: &Hello) -> NodeLabels {
     let labels = hello.labels.iter().filter(|(key, _)| is_label_key(key));
-    let labels: Labels = labels
+    let labels: NodeLabels = labels
         .map(|(key, value)| (key.clone(), short(value, MAX_VALUE)))
         .collect();
     labels.into_iter().take(MAX_LABELS).collect()
 }
 
 /// What is known already costs no entry. Asked again with each heartbeat, because the feature level may be raised meanwhile.
-pub async fn record(port: &NodePort, node_id: NodeId, labels: &Labels) {
+pub async fn record(port: &NodePort, node_id: NodeId, labels: &NodeLabels) {
     let is_due = port.group.look(|state| {
         let known = state.labels(node_id);
         state.meta().feature_level >= ROLLOUT_LEVEL

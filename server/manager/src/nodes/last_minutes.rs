@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use krakend_domain::{
-    FleetName, LiveSample, LiveSeries, LiveSteps, NodeId, SampleStream, StatisticsQuery,
+    FleetName, LiveSample, LiveSeries, LiveSteps, NodeId, SampleStreamId, StatisticsQuery,
 };
 
 use crate::clock;
@@ -19,7 +19,7 @@ impl LastMinutes {
     /// This manager leads from now on.
     pub fn begin(&self, statistics_max_bytes: u64) {
         let max_bytes = statistics_max_bytes / PART;
-        *self.lock() = Some(LiveSeries::begun(clock::now_ms(), max_bytes));
+        *self.lock() = Some(LiveSeries::new(clock::now_ms(), max_bytes));
     }
 
     /// Another one does.
@@ -31,7 +31,7 @@ impl LastMinutes {
     pub(super) fn add(
         &self,
         fleet: &FleetName,
-        from: (NodeId, SampleStream),
+        from: (NodeId, SampleStreamId),
         samples: &[LiveSample],
     ) {
         if let Some(series) = &mut *self.lock() {

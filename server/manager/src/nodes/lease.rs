@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use krakend_domain::{Applied, Command, Limits, Millis, NodeId, NodeState};
+use krakend_domain::{Command, CommandOutput, LicenseLimits, Millis, NodeId, NodeState};
 use krakend_proto::{LeaseClaims, node as wire};
 use krakend_raft::ProposeError;
 use tonic::Status;
@@ -26,7 +26,7 @@ pub struct Leases {
 
 struct Given {
     at: Instant,
-    limits: Limits,
+    limits: LicenseLimits,
     /// Of the group that it was given in.
     epoch: u64,
 }
@@ -93,7 +93,7 @@ impl Leases {
         };
         match propose(&port.group, command).await {
             Ok(proposed) => {
-                if let Applied::Registered { lease_until_ms, .. } = proposed.applied {
+                if let CommandOutput::Registered { lease_until_ms, .. } = proposed.applied {
                     self.until_ms = lease_until_ms;
                 }
                 Ok(true)

@@ -12,7 +12,7 @@ pub(super) fn log(state: &ClusterState, asked: &NodeRegistration) {
         tracing::warn!(
             "{} ({}) moved: it serves at {} and gossips from {} now, not at {} and {}",
             asked.name,
-            asked.node_id.krakend(),
+            asked.node_id.to_prefixed_string(),
             now.gateway_address,
             now.gossip_address,
             known.gateway_address,

@@ -21,7 +21,7 @@ pub fn drain(port: &NodePort, node_id: NodeId) -> wire::Drain {
 
 /// What is not new costs no entry.
 pub async fn keyring_held(port: &NodePort, node_id: NodeId, revision: u64) -> Result<(), Status> {
-    if port.group.stale().state.keyring_held(node_id) == revision {
+    if port.group.stale().state.acked_keyring_revision(node_id) == revision {
         return Ok(());
     }
     let command = Command::AcknowledgeKeyring { node_id, revision };

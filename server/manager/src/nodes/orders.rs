@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use krakend_domain::{
-    Change, ClusterState, FleetName, GatewayKind, NodeId, NodeOrder, Rollout, VersionRecord,
+    ClusterState, FleetName, GatewayKind, NodeId, NodeOrder, Rollout, RolloutChange, VersionRecord,
 };
 use krakend_proto::node::{self as wire, question::Question};
 use krakend_redact::without_secrets;
@@ -122,13 +122,13 @@ pub async fn prepare(
     if !session.prepares {
         let is_bundle =
             |state: &ClusterState| state.files_of(&rollout.fleet, rollout.version).is_some();
-        let is_beyond = rollout.change != Change::Version || port.group.look(is_bundle);
+        let is_beyond = rollout.change != RolloutChange::Version || port.group.look(is_bundle);
         return Ok(is_beyond.then(|| TOO_OLD.into()));
     }
     let order = NodeOrder {
         version: rollout.version,
         gateway: match rollout.change {
-            Change::Gateway(kind) => Some(kind),
+            RolloutChange::Gateway(kind) => Some(kind),
             _ => None,
         },
         ..NodeOrder::default()

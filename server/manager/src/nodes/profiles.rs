@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use krakend_bundle::KEY;
 use krakend_document::{Syntax, for_each_namespace};
 use krakend_domain::{
-    Capability, Command, EjectedHost, MAX_EJECTED_HOSTS, NodeId, NodeProfile, PROFILE_LEVEL,
+    Command, EjectedHost, MAX_EJECTED_HOSTS, NodeCapability, NodeId, NodeProfile, PROFILE_LEVEL,
 };
 use krakend_proto::node::{Heartbeat, Hello};
 use serde_json::Value;
@@ -60,31 +60,31 @@ pub async fn record(port: &NodePort, node_id: NodeId, profile: &NodeProfile) {
 }
 
 /// The capabilities that a node needs to serve this document. Parses it, which takes long for a large one.
-pub fn required_capabilities(document: &[u8]) -> BTreeSet<Capability> {
+pub fn required_capabilities(document: &[u8]) -> BTreeSet<NodeCapability> {
     let document: Value = serde_json::from_slice(document).unwrap_or_default();
     let mut required = BTreeSet::new();
     if Syntax::of_document(&document) == Some(Syntax::V4) {
-        required.insert(Capability::Syntax4);
+        required.insert(NodeCapability::Syntax4);
     }
     if document[KEY]["render"].is_object() {
-        required.insert(Capability::Templates);
+        required.insert(NodeCapability::Templates);
     }
     for_each_namespace(&document, &mut |name, options| match name {
-        "backend/graphql" => drop(required.insert(Capability::GraphQl)),
+        "backend/graphql" => drop(required.insert(NodeCapability::GraphQl)),
         "modifier/martian" if has_key(options, "header.Id") => {
-            required.insert(Capability::MartianHeaderId);
+            required.insert(NodeCapability::MartianHeaderId);
         }
         "websocket" if options["enable_direct_communication"] == true => {
-            required.insert(Capability::WebSockets);
+            required.insert(NodeCapability::WebSockets);
         }
-        "modifier/response-headers" => drop(required.insert(Capability::ResponseHeaders)),
-        "krakend-node/failover" => drop(required.insert(Capability::Failover)),
+        "modifier/response-headers" => drop(required.insert(NodeCapability::ResponseHeaders)),
+        "krakend-node/failover" => drop(required.insert(NodeCapability::Failover)),
         _ => {}
     });
     let endpoints = document["endpoints"].as_array().into_iter().flatten();
     let mut paths = endpoints.filter_map(|it| it["endpoint"].as_str());
     if paths.any(|it| it.ends_with("/*") || it == krakend_gateway::CATCH_ALL) {
-        required.insert(Capability::Wildcards);
+        required.insert(NodeCapability::Wildcards);
     }
     required
 }
@@ -115,7 +115,7 @@ mod tests {
         let all = json!({"version": "4", KEY: {"render": {}}, "endpoints": [{"endpoint": "/a/*", "backend": [{"extra_config": extra}]}]});
         assert_eq!(
             required_capabilities(all.to_string().as_bytes()),
-            Capability::ALL.into()
+            NodeCapability::ALL.into()
         );
         let ordinary = json!({"version": 3, "name": "header.Id", KEY: {"sources": {}}});
         assert!(required_capabilities(ordinary.to_string().as_bytes()).is_empty());

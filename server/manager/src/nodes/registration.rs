@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use krakend_domain::{
-    Applied, ClusterState, Command, FleetName, GatewayKind, Millis, NodeId, NodeRecord,
-    NodeRegistration, NodeState, PROFILE_LEVEL, Rejected,
+    ClusterState, Command, CommandError, CommandOutput, FleetName, GatewayKind, Millis, NodeId,
+    NodeRecord, NodeRegistration, NodeState, PROFILE_LEVEL,
 };
 use krakend_proto::{node as wire, node::manager_message::Message as Out, uuid_from};
 use krakend_raft::ProposeError;
@@ -64,7 +64,7 @@ pub async fn register(
     let now_ms = clock::decide_ms(&state);
     // What `apply` would refuse for certain is not written to the log: refused nodes ask every few seconds.
     if !state.has_seat_for(node_id, now_ms) {
-        let rejected = Rejected::NoSeat {
+        let rejected = CommandError::NoSeat {
             max_nodes: state.license_status(now_ms).limits.max_nodes,
             seats_used: state.seats_used(now_ms),
         };
@@ -83,7 +83,7 @@ pub async fn register(
     let until = Instant::now() + COMMIT_WITHIN;
     match port.group.propose_as_leader(term, command, until).await {
         Ok(proposed) => {
-            let Applied::Registered {
+            let CommandOutput::Registered {
                 fresh,
                 epoch,
                 lease_until_ms: until_ms,
@@ -92,7 +92,10 @@ pub async fn register(
                 return Err(Status::internal("unexpected answer to a registration"));
             };
             if fresh {
-                tracing::info!("Sending the limits to the krakend: {}", node_id.krakend());
+                tracing::info!(
+                    "Sending the limits to the krakend: {}",
+                    node_id.to_prefixed_string()
+                );
             }
             Ok(Admission::Admitted { epoch, until_ms })
         }
@@ -104,13 +107,13 @@ pub async fn register(
     }
 }
 
-fn refused(port: &NodePort, node_id: NodeId, name: &str, rejected: &Rejected) -> Admission {
-    let seat = matches!(rejected, Rejected::NoSeat { .. });
+fn refused(port: &NodePort, node_id: NodeId, name: &str, rejected: &CommandError) -> Admission {
+    let seat = matches!(rejected, CommandError::NoSeat { .. });
     if !seat || port.sessions.refuse(node_id, name) {
         tracing::warn!("{rejected}");
     }
     if seat {
-        tracing::debug!("{name} ({}) got no seat", node_id.krakend());
+        tracing::debug!("{name} ({}) got no seat", node_id.to_prefixed_string());
     }
     let refusal = wire::Refused {
         code: refusal_code(rejected).into(),
@@ -123,11 +126,11 @@ fn refused(port: &NodePort, node_id: NodeId, name: &str, rejected: &Rejected) ->
     }
 }
 
-fn refusal_code(rejected: &Rejected) -> &'static str {
+fn refusal_code(rejected: &CommandError) -> &'static str {
     match rejected {
-        Rejected::NoSeat { .. } => "no-seat",
-        Rejected::NodeIdInUse(_) => "id-in-use",
-        Rejected::NoSuchFleet(_) => "no-fleet",
+        CommandError::NoSeat { .. } => "no-seat",
+        CommandError::NodeIdInUse(_) => "id-in-use",
+        CommandError::NoSuchFleet(_) => "no-fleet",
         _ => "rejected",
     }
 }

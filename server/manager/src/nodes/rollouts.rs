@@ -5,7 +5,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use krakend_domain::{Evidence, FleetName};
+use krakend_domain::{FleetName, RolloutEvidence};
 
 use super::documents::Documents;
 
@@ -13,12 +13,12 @@ use super::documents::Documents;
 #[derive(Default)]
 pub struct ForRollouts {
     pub documents: Documents,
-    evidence: Mutex<BTreeMap<FleetName, Evidence>>,
+    evidence: Mutex<BTreeMap<FleetName, RolloutEvidence>>,
 }
 
 impl ForRollouts {
     /// Of the fleets whose nodes are being compared. The sessions add samples; the control loop begins, reads and ends it.
-    pub fn evidence(&self) -> MutexGuard<'_, BTreeMap<FleetName, Evidence>> {
+    pub fn evidence(&self) -> MutexGuard<'_, BTreeMap<FleetName, RolloutEvidence>> {
         self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use futures::Stream;
 use krakend_domain::{
-    Capability, Command, Digest, Labels, NodeCertificate, NodeId, NodeProfile, Topic,
+    Command, Digest, NodeCapability, NodeCertificate, NodeId, NodeLabels, NodeProfile, WatchTopic,
 };
 use krakend_proto::{
     digest_from, node as wire,
@@ -66,7 +66,10 @@ pub fn run(
     tokio::spawn(async move {
         let node_id = certified.node_id;
         if let Err(status) = drive(&port, certified, messages, &out).await {
-            tracing::debug!("the session of {} ended: {status}", node_id.krakend());
+            tracing::debug!(
+                "the session of {} ended: {status}",
+                node_id.to_prefixed_string()
+            );
             let _ = out.send(Err(status)).await;
         }
     });
@@ -137,7 +140,7 @@ async fn drive(
         foreign_epoch: port
             .group
             .look(|state| crate::epoch::foreign_epoch(state, &hello)),
-        capabilities: Capability::ALL
+        capabilities: NodeCapability::ALL
             .map(|it| profile.capabilities.contains(it.name()).then_some(it)),
     };
     let (guard, questions) = port.sessions.begin(node_id, info, cancel.clone());
@@ -179,7 +182,7 @@ fn watch_for_twins(port: &NodePort, node: NodeId, hello: &wire::Hello, peer: Opt
     if port.sessions.note_run(node, run, &Place { gateway, peer })
         && let Some(twins) = port.sessions.twins_of(node)
     {
-        let (node, [newest, other]) = (node.krakend(), twins.addresses);
+        let (node, [newest, other]) = (node.to_prefixed_string(), twins.addresses);
         tracing::warn!(
             "two processes hold sessions as {node} in turn, at {newest} and at {other}: was a machine cloned?"
         );
@@ -190,7 +193,7 @@ fn watch_for_twins(port: &NodePort, node: NodeId, hello: &wire::Hello, peer: Opt
 struct SessionNode {
     node_id: NodeId,
     certificate: NodeCertificate,
-    labels: Labels,
+    labels: NodeLabels,
     profile: NodeProfile,
 }
 
@@ -210,9 +213,9 @@ async fn talk(
     } = node;
     // With thousands of nodes not every entry may wake every session. What else an order depends on, its fleet above
     // all, is looked at with the next heartbeat.
-    let mut fleets = port.watch.receiver(Topic::Fleets);
-    let mut versions = port.watch.receiver(Topic::Versions);
-    let mut license = port.watch.receiver(Topic::License);
+    let mut fleets = port.watch.receiver(WatchTopic::Fleets);
+    let mut versions = port.watch.receiver(WatchTopic::Versions);
+    let mut license = port.watch.receiver(WatchTopic::License);
     let mut drains = port.watch.drains();
     let mut leader = port.group.leadership();
     let mut heartbeat = tokio::time::interval(HEARTBEAT);
@@ -259,7 +262,10 @@ async fn talk(
             match order.on_the_wire(port).await {
                 Ok(desired) => say(out, Out::Desired(desired)).await?,
                 Err(error) => {
-                    tracing::error!("cannot read the version for {}: {error}", node_id.krakend())
+                    tracing::error!(
+                        "cannot read the version for {}: {error}",
+                        node_id.to_prefixed_string()
+                    )
                 }
             }
         }
@@ -319,7 +325,7 @@ async fn talk(
 
 /// A node that has not fetched a certificate which is due is told again.
 fn repeat_after(port: &NodePort) -> Duration {
-    Duration::from_millis(port.trust.life.life_ms / 12).min(Duration::from_secs(600))
+    Duration::from_millis(port.trust.life.lifetime_ms / 12).min(Duration::from_secs(600))
 }
 
 pub(super) fn redirect(port: &NodePort) -> Out {

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::Capability;
+use krakend_domain::NodeCapability;
 use krakend_domain::NodeId;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -152,7 +152,7 @@ pub struct SessionInfo {
     /// The epoch of another group whose lease it has, if that makes it reject this group's leases.
     pub foreign_epoch: Option<u64>,
     /// Those of [`Capability::ALL`] that it announced.
-    pub capabilities: [Option<Capability>; Capability::ALL.len()],
+    pub capabilities: [Option<NodeCapability>; NodeCapability::ALL.len()],
 }
 
 /// Ends its session's entry when dropped, unless a newer session has taken its place.

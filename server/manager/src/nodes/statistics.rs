@@ -1,6 +1,6 @@
 //! What a node has counted, on its way into the state.
 
-use krakend_domain::{Applied, Command, LiveSample, NodeId, ReportedSample, SampleStream};
+use krakend_domain::{Command, CommandOutput, LiveSample, NodeId, ReportedSample, SampleStreamId};
 use krakend_proto::{
     decode_served_sample, node as wire, node::manager_message::Message as Out, uuid_from,
 };
@@ -75,8 +75,8 @@ async fn record(
         samples.push(sample);
         served.push(generation);
     }
-    let stream = SampleStream(stream);
-    let live: Vec<LiveSample> = samples.iter().map(LiveSample::of).collect();
+    let stream = SampleStreamId(stream);
+    let live: Vec<LiveSample> = samples.iter().map(LiveSample::from_sample).collect();
     let command = Command::RecordStatistics {
         node_id,
         stream,
@@ -101,7 +101,7 @@ async fn record(
                 }
             }
             Ok(Some(match proposed.applied {
-                Applied::StatisticsRecorded { through_seq, .. } => through_seq,
+                CommandOutput::StatisticsRecorded { through_seq, .. } => through_seq,
                 _ => 0,
             }))
         }

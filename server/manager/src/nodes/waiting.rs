@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{NodeId, Topic};
+use krakend_domain::{NodeId, WatchTopic};
 use krakend_proto::{
     node as wire,
     node::{manager_message::Message as Out, node_message::Message as In},
@@ -122,9 +122,9 @@ pub(super) async fn for_seat(
     let Some(place) = port.sessions.queue.enter(order) else {
         return Ok(Kept::Answer);
     };
-    let mut nodes = port.watch.receiver(Topic::Nodes);
-    let mut license = port.watch.receiver(Topic::License);
-    let mut versions = port.watch.receiver(Topic::Versions);
+    let mut nodes = port.watch.receiver(WatchTopic::Nodes);
+    let mut license = port.watch.receiver(WatchTopic::License);
+    let mut versions = port.watch.receiver(WatchTopic::Versions);
     let mut leader = port.group.leadership();
     // At least as often as a silent manager is given up. A seat that is held for a time gets free without a change.
     let mut beat = tokio::time::interval(HEARTBEAT);

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_domain::{ClusterState, Command, LicenseRecord, Role, TokenRecord, TokenScope};
+use krakend_domain::{ClusterState, Command, LicenseRecord, TokenRecord, TokenRole, TokenScope};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -177,7 +177,7 @@ fn plan(state: &ClusterState, inputs: &Inputs) -> Vec<Command> {
                 record: TokenRecord {
                     id: Uuid::new_v4(),
                     name: format!("fleet-{fleet}"),
-                    role: Role::Operator,
+                    role: TokenRole::Operator,
                     sha256: *sha256,
                     created_by: TOKEN_AUTHOR.into(),
                     expires_ms: None,

@@ -6,11 +6,11 @@ use super::{Partial, SettingsError};
 pub(super) fn resolve(partial: &Partial) -> Result<HealthLimits, SettingsError> {
     let default = HealthLimits::default();
     Ok(HealthLimits {
-        errors: share("alarm_error_percent", partial.alarm_error_percent)?
-            .unwrap_or(default.errors),
-        errors_each: share("alarm_error_percent_each", partial.alarm_error_percent_each)?
-            .unwrap_or(default.errors_each),
-        least_errors: partial.alarm_min_errors.unwrap_or(default.least_errors),
+        fleet_error_rate: share("alarm_error_percent", partial.alarm_error_percent)?
+            .unwrap_or(default.fleet_error_rate),
+        individual_error_rate: share("alarm_error_percent_each", partial.alarm_error_percent_each)?
+            .unwrap_or(default.individual_error_rate),
+        min_errors: partial.alarm_min_errors.unwrap_or(default.min_errors),
         restarts: partial.alarm_gateway_restarts.unwrap_or(default.restarts),
     })
 }
@@ -44,8 +44,11 @@ mod tests {
         let set =
             limits("alarm_error_percent: 0.5\nalarm_error_percent_each: 0\nalarm_min_errors: 1");
         let set = set.expect("limits");
-        assert_eq!((set.errors, set.errors_each), (Some(0.005), None));
-        assert_eq!(set.least_errors, 1);
+        assert_eq!(
+            (set.fleet_error_rate, set.individual_error_rate),
+            (Some(0.005), None)
+        );
+        assert_eq!(set.min_errors, 1);
         let error = limits("alarm_error_percent: 101").expect_err("refused");
         assert!(error.to_string().contains("alarm_error_percent"), "{error}");
     }

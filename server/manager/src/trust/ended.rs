@@ -83,7 +83,7 @@ impl fmt::Display for Ended {
 #[cfg(test)]
 mod tests {
     use krakend_domain::{
-        AuditActor, AuditVia, Command, FleetName, GatewayKind, JoinRole, JoinTokenRecord,
+        AuditActor, AuditChannel, Command, FleetName, GatewayKind, JoinRole, JoinTokenRecord,
         SecretRecord,
     };
     use uuid::Uuid;
@@ -118,7 +118,7 @@ mod tests {
                 name: "admin".into(),
                 role: None,
                 address: None,
-                via: AuditVia::Api,
+                via: AuditChannel::Api,
                 request: format!("DELETE /v1/tokens/{id}"),
                 action: None,
             },

@@ -1,6 +1,6 @@
 //! The gossip keys: names and salts from the state, the keys themselves from the group secrets.
 
-use krakend_domain::Keyring;
+use krakend_domain::GossipKeyring;
 use krakend_gossip::{Key, KeyRing};
 use zeroize::Zeroizing;
 
@@ -14,7 +14,7 @@ pub struct GossipKey {
 
 /// All keys that are accepted, the one in use first. Never empty: where no installed key can be derived, because its
 /// group secret is gone, the initial ones are better than silence.
-pub fn gossip_keys(ring: &Ring, keyring: &Keyring) -> Vec<GossipKey> {
+pub fn gossip_keys(ring: &Ring, keyring: &GossipKeyring) -> Vec<GossipKey> {
     let installed = keyring.keys.iter().filter_map(|record| {
         let held = ring.all().find(|held| held.id == record.secret)?;
         let key = GossipKey {
@@ -41,7 +41,7 @@ pub fn gossip_keys(ring: &Ring, keyring: &Keyring) -> Vec<GossipKey> {
 }
 
 /// The same for our own gossip.
-pub fn gossip_ring(ring: &Ring, keyring: &Keyring) -> anyhow::Result<KeyRing> {
+pub fn gossip_ring(ring: &Ring, keyring: &GossipKeyring) -> anyhow::Result<KeyRing> {
     let keys = gossip_keys(ring, keyring);
     let keys = keys.iter().map(|key| match key.encrypts {
         true => Key::encrypting(*key.bytes),
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn the_key_in_use_is_the_first_and_salts_make_different_keys() {
         let ring = ring();
-        let mut state = Keyring::default();
+        let mut state = GossipKeyring::default();
         let initial = *gossip_keys(&ring, &state)[0].bytes;
         assert_eq!(initial, *ring.in_use().gossip_key(), "as before any ring");
         state.keys = vec![installed(&ring, 1), installed(&ring, 2)];
@@ -98,11 +98,11 @@ mod tests {
             secret: krakend_domain::SecretId([9; 8]),
             ..installed(&ring, 1)
         };
-        let state = Keyring {
+        let state = GossipKeyring {
             in_use: Some(lost.id),
             keys: vec![lost],
             initial_removed: true,
-            ..Keyring::default()
+            ..GossipKeyring::default()
         };
         let keys = gossip_keys(&ring, &state);
         assert_eq!(*keys[0].bytes, *ring.in_use().gossip_key());

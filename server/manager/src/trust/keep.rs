@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Context;
-use krakend_domain::{CertificateLife, SecretId, SecretRecord};
+use krakend_domain::{CertificateLifetime, SecretId, SecretRecord};
 use krakend_gossip::Gossip;
 use krakend_proto::tls::{Callers, LiveTls, TlsMaterial, TrustedTime};
 use krakend_raft::GroupHandle;
@@ -56,7 +56,7 @@ pub struct Trust {
     file: Option<PathBuf>,
     managers: LiveTls,
     nodes: LiveTls,
-    pub life: CertificateLife,
+    pub life: CertificateLifetime,
     not_after_ms: Mutex<u64>,
     time: GroupTime,
     trouble: Mutex<Option<(String, u64)>>,
@@ -67,7 +67,7 @@ impl Trust {
     pub fn new(
         secrets: Vec<GroupSecret>,
         file: Option<PathBuf>,
-        life: CertificateLife,
+        life: CertificateLifetime,
     ) -> anyhow::Result<Self> {
         let ring = Ring::new(secrets, &SecretRecord::default())
             .context("deriving the group's authority")?;
@@ -149,7 +149,7 @@ impl Trust {
         let end = self
             .time
             .fresh_ms()
-            .map(|now_ms| now_ms + self.life.life_ms);
+            .map(|now_ms| now_ms + self.life.lifetime_ms);
         let end = end.unwrap_or(WITHOUT_END_MS);
         let set = material(&self.ring(), id, end).and_then(|material| {
             self.managers.set(&material)?;
@@ -220,7 +220,7 @@ impl Trust {
         }
         let end_ms = self.not_after_ms();
         match self.time.fresh_ms() {
-            Some(now_ms) if self.life.is_due(end_ms, now_ms) => {
+            Some(now_ms) if self.life.is_renewal_due(end_ms, now_ms) => {
                 self.renew(group.identity().manager_id);
                 tracing::info!(
                     "this manager's certificate is renewed until {}",
@@ -228,7 +228,7 @@ impl Trust {
                 );
             }
             // The time is known now, or was set back.
-            Some(now_ms) if end_ms > now_ms.saturating_add(self.life.life_ms) => {
+            Some(now_ms) if end_ms > now_ms.saturating_add(self.life.lifetime_ms) => {
                 self.renew(group.identity().manager_id);
             }
             None if end_ms != WITHOUT_END_MS => self.renew(group.identity().manager_id),

@@ -1,7 +1,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use krakend_domain::{Limits, Millis};
+use krakend_domain::{LicenseLimits, Millis};
 use krakend_proto::{LeaseClaims, node};
 use tokio::sync::{Notify, watch};
 
@@ -32,7 +32,7 @@ pub enum Standing {
 pub struct LeaseView {
     pub standing: Standing,
     /// What holds now: the lease's limits, or the free ones.
-    pub limits: Limits,
+    pub limits: LicenseLimits,
     pub claims: Option<LeaseClaims>,
     pub charged_ms: Millis,
     /// How far the wall clock was moved since the boot, as far as it was watched.
@@ -341,7 +341,7 @@ impl LeaseKeeper {
         let Some(held) = &inner.held else {
             return LeaseView {
                 standing: Standing::Without,
-                limits: Limits::free(),
+                limits: LicenseLimits::free(),
                 claims: None,
                 charged_ms: 0,
                 clock_moved_ms: 0,
@@ -359,12 +359,12 @@ impl LeaseKeeper {
             },
         };
         let limits = match standing {
-            Standing::Valid { .. } => Limits {
+            Standing::Valid { .. } => LicenseLimits {
                 level: claims.level.clone(),
                 max_nodes: claims.max_nodes,
                 features: claims.features.clone(),
             },
-            _ => Limits::free(),
+            _ => LicenseLimits::free(),
         };
         LeaseView {
             standing,

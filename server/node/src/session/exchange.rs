@@ -3,7 +3,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use krakend_bundle::Layout;
-use krakend_domain::Capability;
+use krakend_domain::NodeCapability;
 use krakend_proto::node::manager_message::Message as In;
 use krakend_proto::node::node_message::Message as Out;
 use krakend_proto::node::question::Question as Asked;
@@ -178,7 +178,7 @@ impl Exchange<'_> {
             prepares: true,
             ephemeral: follower.settings.ephemeral,
             takes_serving: true,
-            capabilities: Capability::ALL.map(|it| it.name().to_owned()).into(),
+            capabilities: NodeCapability::ALL.map(|it| it.name().to_owned()).into(),
             overrides: overrides.into_iter().collect(),
         }
     }

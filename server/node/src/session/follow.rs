@@ -167,7 +167,7 @@ impl Follower {
                 self.say(format!(
                     "this data directory was copied from the machine of {}, which runs; to become a node of its own \
                      this machine needs a join token: {error}",
-                    enrolled.node_id.krakend()
+                    enrolled.node_id.to_prefixed_string()
                 ));
                 return;
             }
@@ -176,8 +176,8 @@ impl Follower {
             Ok(fresh) => {
                 tracing::warn!(
                     "this data directory was copied from the machine of {}, which runs: this one is {} from now on",
-                    enrolled.node_id.krakend(),
-                    fresh.node_id.krakend()
+                    enrolled.node_id.to_prefixed_string(),
+                    fresh.node_id.to_prefixed_string()
                 );
                 self.store.is_no_copy();
                 self.accept_identity(&fresh);
@@ -259,7 +259,10 @@ impl Follower {
         let enrolling = enroll(&self.store, &token, address, Some(enrolled.node_id));
         match enrolling.await {
             Ok(enrolled) => {
-                tracing::info!("enrolled again as {}", enrolled.node_id.krakend());
+                tracing::info!(
+                    "enrolled again as {}",
+                    enrolled.node_id.to_prefixed_string()
+                );
                 self.accept_identity(&enrolled);
             }
             Err(error) => tracing::debug!("not enrolled again: {error}"),
@@ -336,7 +339,7 @@ impl Follower {
             match self.try_to_enroll(&mut route).await {
                 Ok(enrolled) => tracing::info!(
                     "enrolled as {} in fleet {}",
-                    enrolled.node_id.krakend(),
+                    enrolled.node_id.to_prefixed_string(),
                     enrolled.fleet
                 ),
                 Err(reason) => {

@@ -1,10 +1,10 @@
 use std::collections::BTreeMap;
 
-use krakend_domain::{BackendSample, EndpointSample, Sample};
+use krakend_domain::{BackendSample, EndpointSample, StatisticsSample};
 use krakend_gateway::StatisticsSnapshot;
 
 /// Moves an interval's counters into a sample.
-pub fn fill(sample: &mut Sample, counted: StatisticsSnapshot) {
+pub fn fill(sample: &mut StatisticsSample, counted: StatisticsSnapshot) {
     sample.connections = counted.open_connections;
     sample.endpoints = (counted.endpoints.into_iter())
         .map(|endpoint| EndpointSample {

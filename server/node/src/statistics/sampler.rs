@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use krakend_domain::{Millis, Sample, WINDOW_MS};
+use krakend_domain::{Millis, StatisticsSample, WINDOW_MS};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
@@ -98,7 +98,7 @@ impl Sampler {
         let read_ms = clock::wall_ms();
         let now = used(self.runtime.as_ref());
         let (start_ms, end_ms) = interval(state.start_ms, read_ms);
-        let mut sample = Sample {
+        let mut sample = StatisticsSample {
             seq: state.seq + 1,
             start_ms,
             end_ms,

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use krakend_domain::Sample;
+use krakend_domain::StatisticsSample;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -95,7 +95,12 @@ impl Spool {
     }
 
     /// Keeps a sample, with the generation that served throughout it or 0. Returns after it is on disk.
-    pub fn put(&self, stream: Uuid, sample: &Sample, generation: u64) -> Result<(), SpoolError> {
+    pub fn put(
+        &self,
+        stream: Uuid,
+        sample: &StatisticsSample,
+        generation: u64,
+    ) -> Result<(), SpoolError> {
         let of_stream = self.directory.join(stream.to_string());
         let write = || {
             disk::make_directory(&of_stream)?;

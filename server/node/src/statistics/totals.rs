@@ -1,7 +1,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use krakend_domain::{Merged, Sketch};
+use krakend_domain::{LatencySketch, MergedSeries};
 use krakend_gateway::StatisticsSnapshot;
 
 /// What the gateway counted since this program started, as of the newest sample. For the node's own `/metrics`.
@@ -13,7 +13,7 @@ pub struct Totals {
     open_connections: AtomicU64,
     backend_errors: AtomicU64,
     bytes_sent: AtomicU64,
-    latency: Mutex<Sketch>,
+    latency: Mutex<LatencySketch>,
 }
 
 impl Totals {
@@ -45,9 +45,9 @@ impl Totals {
     }
 
     /// Of all requests.
-    pub fn latency(&self) -> Merged {
+    pub fn latency(&self) -> MergedSeries {
         let latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
-        Merged::of_latencies(&latency)
+        MergedSeries::from_latencies(&latency)
     }
 
     pub fn connections(&self) -> u64 {

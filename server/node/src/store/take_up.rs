@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn whoever_follows_the_advice_to_the_letter_has_a_node_that_enrols_under_another_id() {
-        let in_use = krakend_domain::Rejected::NodeIdInUse(enrolled_as(7).node_id).to_string();
+        let in_use = krakend_domain::CommandError::NodeIdInUse(enrolled_as(7).node_id).to_string();
         for advice in [ENROL_ANEW, &in_use] {
             let dir = tempfile::tempdir().expect("a directory");
             let (store, before, _) = prepared(dir.path());

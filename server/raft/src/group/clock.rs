@@ -2,7 +2,7 @@
 
 use std::{sync::Weak, time::Duration};
 
-use krakend_domain::{ClockVerdict, MAX_OFFSET_MS, span};
+use krakend_domain::{ClockVerdict, MAX_OFFSET_MS, format_duration};
 use uuid::Uuid;
 
 use super::Inner;
@@ -81,7 +81,7 @@ impl Inner {
 /// Says how far a clock is off, for people.
 pub(super) fn text(ahead_ms: i64) -> String {
     let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
-    format!("{} {way}", span(ahead_ms.unsigned_abs()))
+    format!("{} {way}", format_duration(ahead_ms.unsigned_abs()))
 }
 
 /// Has a leader whose clock is wrong hand the leadership on. Until then it stamps nothing.
@@ -92,7 +92,7 @@ pub(super) async fn watch(inner: Weak<Inner>) {
         rt::sleep(LOOK_EVERY).await;
         let Some(inner) = inner.upgrade() else { return };
         inner.note_leading();
-        let ClockVerdict::Off { ahead_ms } = inner.clock_verdict(inner.local.clocks().now_ms())
+        let ClockVerdict::Skewed { ahead_ms } = inner.clock_verdict(inner.local.clocks().now_ms())
         else {
             said = false;
             continue;

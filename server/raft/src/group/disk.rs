@@ -237,7 +237,9 @@ impl Inner {
 /// Small, and needed by what goes on by itself: whatever a node's session writes but its statistics, because a session
 /// that ends takes the lease with it. Or it gives room back.
 fn keeps_group_alive(command: &Command) -> bool {
-    is_of_managers(command.plain()) || is_of_nodes(command.plain()) || gives_room(command.plain())
+    is_of_managers(command.unwrapped())
+        || is_of_nodes(command.unwrapped())
+        || gives_room(command.unwrapped())
 }
 
 fn is_of_managers(command: &Command) -> bool {
@@ -274,7 +276,7 @@ fn is_of_nodes(command: &Command) -> bool {
             | Command::SetNodeProfile { .. }
             | Command::RegisterNodeWith { .. }
             | Command::RevokeNode { .. }
-            | Command::ReportTrouble { .. }
+            | Command::ReportIncident { .. }
             | Command::ReportGossip { .. }
             | Command::ReportDrift { .. }
             | Command::DrainNode { .. }
@@ -287,7 +289,7 @@ fn gives_room(command: &Command) -> bool {
         command,
         Command::PruneVersions { .. }
             | Command::RemoveFleet { .. }
-            | Command::DropStaged { .. }
+            | Command::DropUpload { .. }
             | Command::RevokeToken { .. }
     )
 }

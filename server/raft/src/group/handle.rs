@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use krakend_domain::{ClusterState, Command, Event, SecretHolder, SecretId};
+use krakend_domain::{ClusterEvent, ClusterState, Command, ManagerSecrets, SecretId};
 use krakend_proto::{manager::manager_peer_server::ManagerPeerServer, tls::LiveTls};
 use krakend_storage::{Durations, Identity};
 use tokio::{
@@ -174,7 +174,7 @@ impl GroupHandle {
     }
 
     /// Which group secrets each manager holds, as far as this one knows; a leader knows all that answer.
-    pub fn secret_holders(&self) -> Vec<SecretHolder> {
+    pub fn secret_holders(&self) -> Vec<ManagerSecrets> {
         self.inner.secret_holders()
     }
 
@@ -300,7 +300,7 @@ impl GroupHandle {
     }
 
     /// Follows what happens, entry by entry. A subscriber that lags by 4096 entries is told so and loses some.
-    pub fn events(&self) -> broadcast::Receiver<(u64, Arc<Vec<Event>>)> {
+    pub fn events(&self) -> broadcast::Receiver<(u64, Arc<Vec<ClusterEvent>>)> {
         self.inner.shared.events()
     }
 

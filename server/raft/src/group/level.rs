@@ -51,7 +51,7 @@ impl Inner {
 }
 
 fn raises_to(command: &Command) -> Option<u32> {
-    match command.plain() {
+    match command.unwrapped() {
         Command::RaiseFeatureLevel { level, .. } => Some(*level),
         _ => None,
     }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use krakend_domain::{Applied, ClockVerdict, Command};
+use krakend_domain::{ClockVerdict, Command, CommandOutput};
 use openraft::errors::ClientWriteError;
 
 use super::{Inner, clock, inner::RETRY, proposals::Late, propose_reply::ProposeReply};
@@ -24,7 +24,7 @@ const ANSWER: Duration = Duration::from_millis(50);
 pub struct Proposed {
     pub index: u64,
     pub term: u64,
-    pub applied: Applied,
+    pub applied: CommandOutput,
 }
 
 /// What came of one attempt.
@@ -106,7 +106,7 @@ impl Inner {
         }
         // Judged and stamped by one look at the clock.
         let now_ms = self.local.clocks().now_ms();
-        if let ClockVerdict::Off { ahead_ms } = self.clock_verdict(now_ms) {
+        if let ClockVerdict::Skewed { ahead_ms } = self.clock_verdict(now_ms) {
             let off = clock::text(ahead_ms);
             return Attempt::Held(ProposeError::ClockOff { off });
         }

@@ -75,7 +75,7 @@ mod tests {
     fn errors_have_the_bytes_of_the_first_release() {
         use ProposeError::*;
         let (a, b) = (|| "a".to_owned(), || "b".to_owned());
-        let rejected = krakend_domain::Rejected::JoinTokenUnknown;
+        let rejected = krakend_domain::CommandError::JoinTokenUnknown;
         let no = postcard::to_stdvec(&(1_u8, 99_u8, &rejected)).expect("encoded");
         let cases: [(_, &[u8]); _] = [
             (

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use krakend_domain::{Command, SecretHolder, SecretId, voters_without};
+use krakend_domain::{Command, ManagerSecrets, SecretId, voters_without};
 use uuid::Uuid;
 
 use super::Inner;
@@ -15,13 +15,13 @@ impl Inner {
     }
 
     /// Which secrets each member holds, as far as this manager knows.
-    pub(super) fn secret_holders(&self) -> Vec<SecretHolder> {
+    pub(super) fn secret_holders(&self) -> Vec<ManagerSecrets> {
         let me = self.local.id();
         let members = self.status().members.into_iter();
         let mut holders: Vec<_> = members
-            .map(|member| SecretHolder {
+            .map(|member| ManagerSecrets {
                 id: member.id,
-                holds: self
+                secrets: self
                     .local
                     .secrets
                     .of(MemberId(member.id), me)
@@ -46,7 +46,7 @@ impl Inner {
 
     /// Whether the group may begin to use the secret that the command names. The leader alone is asked.
     pub(super) fn check_secret(&self, command: &Command) -> Result<(), ProposeError> {
-        let id = match command.plain() {
+        let id = match command.unwrapped() {
             Command::UseSecret { id, .. } => *id,
             _ => return Ok(()),
         };
@@ -55,7 +55,7 @@ impl Inner {
         let Some(first) = lacking.first() else {
             return Ok(());
         };
-        let who = match &first.holds {
+        let who = match &first.secrets {
             Some(_) => first.name.clone(),
             None => format!("{} (it has not answered this leader)", first.name),
         };

@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use krakend_domain::{ClockVerdict, judge};
+use krakend_domain::{ClockVerdict, check_clock_skew};
 
 use crate::{rt::Instant, types::MemberId};
 
@@ -111,7 +111,7 @@ impl Clocks {
             })
             .map(|(_, reading)| reading.ahead_ms(ours_ms))
             .collect();
-        judge(&others, voters.len())
+        check_clock_skew(&others, voters.len())
     }
 }
 
@@ -137,17 +137,17 @@ mod tests {
         let voters = BTreeSet::from([id(1), id(2), id(3)]);
         assert_eq!(
             clocks.verdict(1_000_000, id(1), &voters),
-            ClockVerdict::Fits { ahead_ms: 0 }
+            ClockVerdict::InSync { ahead_ms: 0 }
         );
         clocks.answered(asked, id(3), 1_090_000);
         assert!(matches!(
             clocks.verdict(1_000_000, id(1), &voters),
-            ClockVerdict::Off { ahead_ms } if ahead_ms < -80_000
+            ClockVerdict::Skewed { ahead_ms } if ahead_ms < -80_000
         ));
         let alone = BTreeSet::from([id(1)]);
         assert_eq!(
             clocks.verdict(1_000_000, id(1), &alone),
-            ClockVerdict::Fits { ahead_ms: 0 }
+            ClockVerdict::InSync { ahead_ms: 0 }
         );
     }
 
@@ -158,10 +158,10 @@ mod tests {
         clocks.answered(clocks.ask(), id(2), 1_000_000);
         clocks.answered(clocks.ask(), id(3), 1_000_000);
         let verdict = |ours_ms| clocks.verdict(ours_ms, id(1), &voters);
-        assert!(matches!(verdict(1_000_000), ClockVerdict::Fits { .. }));
+        assert!(matches!(verdict(1_000_000), ClockVerdict::InSync { .. }));
         assert!(matches!(
             verdict(9_000_000),
-            ClockVerdict::Off { ahead_ms } if ahead_ms > 7_000_000
+            ClockVerdict::Skewed { ahead_ms } if ahead_ms > 7_000_000
         ));
     }
 }

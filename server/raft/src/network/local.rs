@@ -465,7 +465,7 @@ mod tests {
             first_token: krakend_domain::TokenRecord {
                 id: Uuid::nil(),
                 name: String::new(),
-                role: krakend_domain::Role::Admin,
+                role: krakend_domain::TokenRole::Admin,
                 sha256: krakend_domain::Digest([0; 32]),
                 created_by: String::new(),
                 expires_ms: None,

@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-use krakend_domain::{RecordError, Rejected};
+use krakend_domain::{CommandError, RecordDecodeError};
 use krakend_storage::{BackupError, FileError, IdentityError, LockError, LogError, SnapshotError};
 use uuid::Uuid;
 
@@ -30,13 +30,13 @@ pub enum OfflineError {
     #[error("the backup {} is invalid: {reason}", file.display())]
     BackupContent { file: PathBuf, reason: String },
     #[error("the state cannot continue as another group: {0}")]
-    Rejected(#[from] Rejected),
+    Rejected(#[from] CommandError),
     #[error("writing failed: {0}")]
     Write(#[from] std::io::Error),
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error(transparent)]
-    Record(#[from] RecordError),
+    Record(#[from] RecordDecodeError),
     #[error(transparent)]
     Lock(#[from] LockError),
     #[error(transparent)]

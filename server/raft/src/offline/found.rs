@@ -4,7 +4,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use krakend_domain::{AuditActor, AuditVia, ClusterState, Command, EpochCause, LogEntry, NewEpoch};
+use krakend_domain::{
+    AuditActor, AuditChannel, ClusterState, Command, EpochCause, LogEntry, NewEpoch,
+};
 use krakend_storage::{Identity, LogPosition, LogSettings, LogStore, Replacement, SnapshotFiles};
 use openraft::vote::RaftVote;
 use uuid::Uuid;
@@ -69,7 +71,7 @@ impl Heir {
             name: format!("{} on {}", self.by, self.node.name),
             role: None,
             address: None,
-            via: AuditVia::Manager,
+            via: AuditChannel::Manager,
             request: format!("krakend-cluster-manager {command}"),
             action: None,
         }

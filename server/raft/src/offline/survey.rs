@@ -221,7 +221,7 @@ fn members(membership: &StoredMembership) -> Vec<SurveyedMember> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_domain::{Command, Digest, FEATURE_LEVEL, Role, TokenRecord};
+    use krakend_domain::{Command, Digest, FEATURE_LEVEL, TokenRecord, TokenRole};
 
     use super::*;
     use crate::types::{Entry, LogId};
@@ -233,7 +233,7 @@ mod tests {
             first_token: TokenRecord {
                 id: Uuid::nil(),
                 name: "admin".into(),
-                role: Role::Admin,
+                role: TokenRole::Admin,
                 sha256: Digest([0; 32]),
                 created_by: "bootstrap".into(),
                 expires_ms: None,

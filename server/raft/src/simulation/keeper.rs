@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use krakend_domain::{
-    GroupObservation, ManagerObservation, ManagerSettings, ManagerStep, plan_managers,
+    AutopilotSettings, GroupObservation, ManagerObservation, MembershipStep, plan_managers,
 };
 use uuid::Uuid;
 
@@ -15,7 +15,7 @@ use crate::{
 const CAUGHT_UP_WITHIN: u64 = 250;
 const JOINT_AFTER: Duration = Duration::from_millis(1_500);
 /// Shorter than in a real group, so that a run sees them happen.
-const SETTINGS: ManagerSettings = ManagerSettings {
+const SETTINGS: AutopilotSettings = AutopilotSettings {
     promote_after_ms: 800,
     dead_after_ms: Some(6_000),
     min_voters: 3,
@@ -45,10 +45,10 @@ impl Keeper {
         let deadline = Instant::now() + CHANGE_WITHIN;
         // What fails is planned again.
         let _ = match step {
-            ManagerStep::FinishJoint => group.finish_joint().await,
-            ManagerStep::Promote(id) => group.promote(id, deadline).await,
-            ManagerStep::Remove { id, .. } => group.remove(id, deadline).await,
-            ManagerStep::Move(_) => Ok(()),
+            MembershipStep::FinishJoint => group.finish_joint().await,
+            MembershipStep::Promote(id) => group.promote(id, deadline).await,
+            MembershipStep::Remove { id, .. } => group.remove(id, deadline).await,
+            MembershipStep::Move(_) => Ok(()),
         };
     }
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use krakend_domain::{Command, Digest, Role, TokenRecord};
+use krakend_domain::{Command, Digest, TokenRecord, TokenRole};
 use krakend_storage::{DiskSpace, Identity, SnapshotFiles};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::oneshot;
@@ -361,7 +361,7 @@ async fn begin_term(group: &GroupHandle, term: u64) {
             first_token: TokenRecord {
                 id: group_id,
                 name: "admin".into(),
-                role: Role::Admin,
+                role: TokenRole::Admin,
                 sha256: Digest([7; 32]),
                 created_by: "bootstrap".into(),
                 expires_ms: None,

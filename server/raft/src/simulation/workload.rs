@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use krakend_domain::{Applied, Command, Digest, FleetName, Publication, Rejected};
+use krakend_domain::{Command, CommandError, CommandOutput, Digest, FleetName, VersionPublication};
 
 use super::{
     checks::{Acknowledged, newest},
@@ -70,7 +70,7 @@ impl Client {
         let mut machine = machine;
         for _ in 0..4 {
             match propose(&machine, asked.command()).await {
-                Told::Done(index, Applied::Published { number, digest, .. }) => {
+                Told::Done(index, CommandOutput::Published { number, digest, .. }) => {
                     let done = Acknowledged { number, index };
                     world.checks().was_done(asked.operation, since, done);
                     return Some(Some(digest));
@@ -116,7 +116,7 @@ impl Asked {
     }
 
     fn command(&self) -> Command {
-        let publish = Command::Publish(Publication {
+        let publish = Command::Publish(VersionPublication {
             fleet: FleetName::default_fleet(),
             parent: self.parent,
             digest: self.digest(),
@@ -138,7 +138,7 @@ impl Asked {
 
 /// What a client knows of its write.
 enum Told {
-    Done(u64, Applied),
+    Done(u64, CommandOutput),
     /// Never done; the newest version where the answer says it.
     Refused(Option<Option<Digest>>),
     NothingDone,
@@ -158,7 +158,7 @@ async fn propose(machine: &Machine, command: Command) -> Told {
     };
     match answer {
         Ok(done) => match done.applied {
-            Applied::Replayed { index, result } => match *result {
+            CommandOutput::Replayed { index, result } => match *result {
                 Ok(applied) => Told::Done(index, applied),
                 Err(rejected) => Told::Refused(current(&rejected)),
             },
@@ -170,9 +170,9 @@ async fn propose(machine: &Machine, command: Command) -> Told {
     }
 }
 
-fn current(rejected: &Rejected) -> Option<Option<Digest>> {
+fn current(rejected: &CommandError) -> Option<Option<Digest>> {
     match rejected {
-        Rejected::StaleParent { current } => Some(current.map(|(_, digest)| digest)),
+        CommandError::StaleParent { current } => Some(current.map(|(_, digest)| digest)),
         _ => None,
     }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use krakend_domain::{
-    ClusterState, Command, Digest, FleetName, LogEntry, Publication, Role, TokenRecord,
+    ClusterState, Command, Digest, FleetName, LogEntry, TokenRecord, TokenRole, VersionPublication,
 };
 use krakend_storage::{LogPosition, SnapshotFiles, SnapshotReader};
 use openraft::storage::RaftStateMachine;
@@ -31,7 +31,7 @@ pub(super) fn publish(number: u64) -> Command {
         digest[..8].copy_from_slice(&number.to_be_bytes());
         Digest(digest)
     };
-    Command::Publish(Publication {
+    Command::Publish(VersionPublication {
         fleet: FleetName::default_fleet(),
         parent: (number > 1).then(|| digest(number - 1)),
         digest: digest(number),
@@ -46,7 +46,7 @@ pub(super) fn bootstrap() -> Command {
     let first_token = TokenRecord {
         id: Uuid::nil(),
         name: "admin".into(),
-        role: Role::Admin,
+        role: TokenRole::Admin,
         sha256: Digest([0; 32]),
         created_by: "bootstrap".into(),
         expires_ms: None,

@@ -65,7 +65,7 @@ impl StateMachine {
                 .filter(|(id, _)| current.membership.membership().get_node(id).is_none())
                 .map(|(id, _)| id.0)
                 .collect();
-            let changed = current.state.members_gone(gone);
+            let changed = current.state.record_removed_managers(gone);
             current.unwritten.extend(changed);
         }
         let Some(command) = command else {
@@ -246,7 +246,7 @@ pub(crate) fn read_state(
             None
         }
     });
-    let state = before.replaced_by(records);
+    let state = before.rebuild_from_records(records);
     if let Some(error) = failure {
         return Err(error.into());
     }

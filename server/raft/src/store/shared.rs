@@ -1,6 +1,6 @@
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use krakend_domain::{ClusterState, Event, RecordKey};
+use krakend_domain::{ClusterEvent, ClusterState, RecordKey};
 use tokio::sync::{broadcast, watch};
 
 use super::{Checks, Trouble, keys::Keys};
@@ -15,7 +15,7 @@ const EVENT_QUEUE: usize = 4096;
 pub(crate) struct Shared {
     current: RwLock<Current>,
     applied: watch::Sender<u64>,
-    events: broadcast::Sender<(u64, Arc<Vec<Event>>)>,
+    events: broadcast::Sender<(u64, Arc<Vec<ClusterEvent>>)>,
     pub(crate) checks: Arc<Checks>,
     pub(crate) snapshot_trouble: Trouble,
     pub(crate) state_trouble: Trouble,
@@ -84,7 +84,7 @@ impl Shared {
         self.applied.send_replace(index);
     }
 
-    pub(crate) fn publish_events(&self, index: u64, events: Vec<Event>) {
+    pub(crate) fn publish_events(&self, index: u64, events: Vec<ClusterEvent>) {
         if !events.is_empty() {
             // Nobody may be listening, and that is fine.
             let _ = self.events.send((index, Arc::new(events)));
@@ -99,7 +99,7 @@ impl Shared {
         self.applied.subscribe()
     }
 
-    pub(crate) fn events(&self) -> broadcast::Receiver<(u64, Arc<Vec<Event>>)> {
+    pub(crate) fn events(&self) -> broadcast::Receiver<(u64, Arc<Vec<ClusterEvent>>)> {
         self.events.subscribe()
     }
 }

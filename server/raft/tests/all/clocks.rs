@@ -29,7 +29,7 @@ async fn a_leader_off_by(ahead_ms: i64) {
     managers[first].ahead_ms.store(ahead_ms, Ordering::Relaxed);
     let wrong = managers[first].handle();
     until("the leader notices its clock", || {
-        let off = matches!(wrong.clocks().verdict, ClockVerdict::Off { .. });
+        let off = matches!(wrong.clocks().verdict, ClockVerdict::Skewed { .. });
         off || wrong.stale().leader != Some(wrong.identity().manager_id)
     })
     .await;
@@ -49,7 +49,10 @@ async fn a_leader_off_by(ahead_ms: i64) {
         reading.is_some_and(|it| it.ahead_ms.abs_diff(ahead_ms) < 5_000)
     })
     .await;
-    assert!(matches!(leads.clocks().verdict, ClockVerdict::Fits { .. }));
+    assert!(matches!(
+        leads.clocks().verdict,
+        ClockVerdict::InSync { .. }
+    ));
     stop_all(managers).await;
 }
 

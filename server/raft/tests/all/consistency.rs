@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::*;
-use krakend_domain::{Applied, Command, Digest};
+use krakend_domain::{Command, CommandOutput, Digest};
 use krakend_raft::{GroupHandle, ProposeError, SnapshotSettings};
 use uuid::Uuid;
 
@@ -30,7 +30,7 @@ async fn a_write_waits_for_a_leader_instead_of_failing() {
     // Nobody leads now, and nobody is told.
     let other = managers[(first + 1) % 3].handle();
     let written = other.propose(keyed("k", 1), soon()).await.unwrap();
-    assert_eq!(written.applied, Applied::Done);
+    assert_eq!(written.applied, CommandOutput::Done);
     let view = other.linearizable(soon()).await.unwrap();
     assert_eq!(value(&view.state), Some(1));
     stop_all(managers).await;
@@ -54,13 +54,13 @@ async fn a_keyed_write_through_dying_leaders_is_done_once() {
         propose(&other, write(100 + round)).await;
         let again = other.propose(command, soon()).await.unwrap();
         let index = match first.applied {
-            Applied::Replayed { index, .. } => index,
+            CommandOutput::Replayed { index, .. } => index,
             _ => first.index,
         };
         match again.applied {
-            Applied::Replayed { index: of, result } => {
+            CommandOutput::Replayed { index: of, result } => {
                 assert_eq!(of, index);
-                assert_eq!(*result, Ok(Applied::Done));
+                assert_eq!(*result, Ok(CommandOutput::Done));
             }
             other => panic!("done twice: {other:?}"),
         }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use crate::support::*;
-use krakend_domain::{Digest, FleetName, Publication};
+use krakend_domain::{Digest, FleetName, VersionPublication};
 use krakend_raft::{GroupHandle, SnapshotSettings, failpoint};
 
 const DIR: &str = "CRASH_TEST_DIR";
@@ -126,7 +126,7 @@ async fn the_process_that_dies() {
 /// More than an installation writes in two parts.
 async fn publish_much(handle: &GroupHandle) {
     for number in 1..=6_u8 {
-        let publication = Publication {
+        let publication = VersionPublication {
             fleet: FleetName::default_fleet(),
             parent: (number > 1).then(|| Digest([number - 1; 32])),
             digest: Digest([number; 32]),

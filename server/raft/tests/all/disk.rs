@@ -12,7 +12,8 @@ use std::{
 
 use crate::support::{small_disk::SmallDisk, *};
 use krakend_domain::{
-    Command, Digest, FleetName, GatewayKind, NodeId, NodeRegistration, Publication, SampleStream,
+    Command, Digest, FleetName, GatewayKind, NodeId, NodeRegistration, SampleStreamId,
+    VersionPublication,
 };
 use krakend_raft::{
     AlarmKind, DiskSettings, DiskSpace, GroupHandle, ProposeError, SnapshotSettings,
@@ -94,7 +95,7 @@ async fn a_node_comes_stays_and_goes(handle: &GroupHandle) {
     propose(handle, register).await;
     let record = Command::RecordStatistics {
         node_id,
-        stream: SampleStream(Uuid::from_u128(5)),
+        stream: SampleStreamId(Uuid::from_u128(5)),
         samples: Vec::new(),
     };
     let error = handle.propose(record, soon()).await.unwrap_err();
@@ -297,7 +298,7 @@ async fn publish_noise(handle: &GroupHandle) {
     };
     for n in 1..=12 {
         let body: Vec<u8> = (0..256 * 1024).map(|_| noise()).collect();
-        let publication = Publication {
+        let publication = VersionPublication {
             fleet: FleetName::default_fleet(),
             parent: (n > 1).then(|| digest(n - 1)),
             digest: digest(n),

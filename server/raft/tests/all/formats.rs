@@ -18,8 +18,8 @@ use crate::everything::{self, NODES, kind};
 use crate::offline::{differing, records};
 use crate::support::*;
 use krakend_domain::{
-    ClusterState, Command, EventKind, FEATURE_LEVEL, FleetName, GatewayKind, GossipKeyId, NodeId,
-    NodeState, RELEASED_LEVEL, RecordKey, Rejected, Seat, SecretId,
+    ClusterState, Command, CommandError, EventKind, FEATURE_LEVEL, FleetName, GatewayKind,
+    GossipKeyId, NodeId, NodeState, RELEASED_LEVEL, RecordKey, SeatStatus, SecretId,
 };
 use krakend_raft::{ProposeError, recover};
 
@@ -104,28 +104,28 @@ fn holds_nodes(state: &ClusterState) {
     ];
     assert_eq!(states, expected);
     let seats = [first, silent, stopped].map(|id| state.node(id).unwrap().seat);
-    assert_eq!((seats[0], seats[1]), (Seat::Held, Seat::Free));
-    assert!(matches!(seats[2], Seat::HeldUntil(until) if until > 0));
+    assert_eq!((seats[0], seats[1]), (SeatStatus::Held, SeatStatus::Free));
+    assert!(matches!(seats[2], SeatStatus::HeldUntil(until) if until > 0));
     let node = state.node(first).unwrap();
     assert_eq!(node.applied.as_ref().unwrap().number, 2);
     assert_eq!(node.refusal.as_ref().unwrap().text, "no such endpoint");
     assert!(node.lease_until_ms > node.joined_ms);
     assert!(state.draining(first).is_some());
-    assert!(state.note(first).is_some());
+    assert!(state.gossip_blockage(first).is_some());
     assert_eq!(state.metrics_address(first), Some("192.0.2.11:9091"));
-    assert_eq!(state.keyring_held(first), 1);
-    assert_eq!(state.recent(first).unwrap().len(), 2);
+    assert_eq!(state.acked_keyring_revision(first), 1);
+    assert_eq!(state.recent_samples(first).unwrap().len(), 2);
     assert!(state.series_count() > 2, "{}", state.series_count());
     assert_eq!(state.series_meta().max_bytes, 100 << 20);
     assert!(state.is_removed_manager(everything::departed(state)));
     assert_eq!(state.meta().epoch, 2);
     assert_eq!(state.lineage().count(), 1);
     assert_eq!(state.secret().in_use, Some(SecretId([4; 8])));
-    assert_eq!(state.license_notes().checks.len(), 1);
+    assert_eq!(state.license_tracking().checks.len(), 1);
     assert_eq!(state.backup().last.as_ref().unwrap().file, "one.backup");
-    assert_eq!(state.clocks_off().len(), 1);
+    assert_eq!(state.skewed_clocks().len(), 1);
     assert!(state.fleet(&"edge".parse().unwrap()).is_some());
-    assert!(state.first_answer("fixture").is_some());
+    assert!(state.idempotency_record("fixture").is_some());
 }
 
 fn holds_what_came_and_went(state: &ClusterState) {
@@ -133,7 +133,7 @@ fn holds_what_came_and_went(state: &ClusterState) {
     let versions = state.versions(&edge);
     let documents: Vec<_> = versions.map(|it| (it.number, it.has_document())).collect();
     assert_eq!(documents, [(4, true), (3, true), (2, false), (1, false)]);
-    let moved = state.moved(NodeId(NODES[0])).unwrap();
+    let moved = state.address_change(NodeId(NODES[0])).unwrap();
     assert_eq!(moved.gateway_address, "192.0.2.11:8080");
     let gone = everything::GONE.parse().unwrap();
     assert!(state.fleet(&gone).is_none() && state.versions(&gone).next().is_none());
@@ -146,8 +146,8 @@ fn holds_what_came_and_went(state: &ClusterState) {
     assert_eq!(told(EventKind::NodeRemoved, "gateway-3"), 2);
     let mut audit = state.audit();
     assert!(audit.any(|it| it.action == "remove-fleet"));
-    let refused = state.first_answer("refused").unwrap();
-    assert_eq!(refused.result, Err(Rejected::DefaultFleet));
+    let refused = state.idempotency_record("refused").unwrap();
+    assert_eq!(refused.result, Err(CommandError::DefaultFleet));
     let mut former = state.former_nodes();
     let former = former.find(|node| node.name == "gateway-4").unwrap();
     assert_eq!(former.reason, "left for good");

@@ -108,7 +108,7 @@ async fn a_backup_becomes_a_group_of_one_that_another_manager_can_join() {
     let state = handle.linearizable(soon()).await.unwrap().state;
     assert_eq!(kept(&state), before);
     assert_eq!(state.meta().group_id, Some(founded.group_id));
-    assert_eq!(state.epoch_began(), founded.index);
+    assert_eq!(state.epoch_start_index(), founded.index);
     assert_eq!(actor(&state, "restore-group"), "ann on restored");
     let restored = state
         .events()

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::{Command, Digest, Publication, VersionRecord};
+use crate::{Command, Digest, VersionPublication, VersionRecord};
 
 /// Versions serve these endpoints, by the first byte of their digest.
-fn endpoints(version: &VersionRecord) -> Option<Arc<Endpoints>> {
+fn endpoints(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
     let paths: &[&str] = match version.digest.0[0] {
         1 => &["/a", "/b"],
         2 => &["/new"],
@@ -18,33 +18,33 @@ fn endpoints(version: &VersionRecord) -> Option<Arc<Endpoints>> {
     Some(Arc::new(all.collect()))
 }
 
-fn health(group: &Group) -> Health {
+fn health(group: &TestCluster) -> HealthReport {
     let limits = HealthLimits::default();
-    examine(&group.state, &limits, &endpoints, group.now)
+    check_health(&group.state, &limits, &endpoints, group.now)
 }
 
 /// Version with which it began, and what.
-fn found(group: &Group) -> Vec<(Option<u64>, Symptom)> {
+fn symptoms(group: &TestCluster) -> Vec<(Option<u64>, HealthSymptom)> {
     let all = health(group).findings.into_iter();
     all.map(|it| (it.version, it.symptom)).collect()
 }
 
-fn back(group: &Group) -> Option<u64> {
-    health(group).back.values().next().copied()
+fn rollback_target(group: &TestCluster) -> Option<u64> {
+    health(group).rollback_targets.values().next().copied()
 }
 
 /// Whether the newest version serves well.
-fn is_well(group: &Group) -> bool {
-    !health(group).well.is_empty()
+fn is_healthy(group: &TestCluster) -> bool {
+    !health(group).healthy_fleets.is_empty()
 }
 
 /// Publishes this content, which node 1 takes or refuses; minutes begin with it.
-fn publish(group: &mut Group, content: u8, refusal: Option<&str>) {
+fn publish(group: &mut TestCluster, content: u8, refusal: Option<&str>) {
     let fleet = FleetName::default_fleet();
     let newest = group.state.newest_version(&fleet);
     let parent = newest.map(|it| it.digest);
     let digest = Digest([content; 32]);
-    group.apply(Command::Publish(Publication {
+    group.apply(Command::Publish(VersionPublication {
         fleet: fleet.clone(),
         parent,
         digest,
@@ -66,7 +66,7 @@ fn publish(group: &mut Group, content: u8, refusal: Option<&str>) {
 }
 
 /// Both nodes count so in each of some minutes.
-fn serve(group: &mut Group, minutes: u64, rows: &[(&str, u16, u64)]) {
+fn serve(group: &mut TestCluster, minutes: u64, rows: &[(&str, u16, u64)]) {
     for _ in 0..minutes {
         for node in 1..=2 {
             let rows = rows.iter();
@@ -74,13 +74,13 @@ fn serve(group: &mut Group, minutes: u64, rows: &[(&str, u16, u64)]) {
             let sample = sample(group.now, rows.collect());
             group.send(node, sample);
         }
-        group.pass(MINUTE_MS);
+        group.advance(MINUTE_MS);
     }
 }
 
 /// v1 has answered for some minutes.
-fn served_well() -> Group {
-    let mut group = Group::begun();
+fn with_healthy_v1() -> TestCluster {
+    let mut group = TestCluster::bootstrapped();
     publish(&mut group, 1, None);
     serve(&mut group, 8, &[("/a", 200, 50), ("/b", 200, 10)]);
     group
@@ -88,78 +88,115 @@ fn served_well() -> Group {
 
 #[test]
 fn a_version_without_the_endpoints_in_use_is_an_outage_and_the_one_before_is_offered() {
-    let mut group = served_well();
-    assert_eq!((found(&group), back(&group)), (Vec::new(), None));
+    let mut group = with_healthy_v1();
+    assert_eq!(
+        (symptoms(&group), rollback_target(&group)),
+        (Vec::new(), None)
+    );
     publish(&mut group, 2, None);
     serve(&mut group, 2, &[("/a", 404, 50), ("/b", 404, 10)]);
-    let gone = |requests| Symptom::Gone {
+    let removed = |requests| HealthSymptom::RemovedEndpoints {
         requests,
         missed: requests,
         worst: ("/a".into(), "GET".into()),
     };
-    assert_eq!(found(&group), [(Some(2), gone(120))]);
-    assert_eq!(back(&group), Some(1));
+    assert_eq!(symptoms(&group), [(Some(2), removed(120))]);
+    assert_eq!(rollback_target(&group), Some(1));
 
     // An attempt to mend it that mends nothing is no version to go back to.
     publish(&mut group, 4, None);
     serve(&mut group, 3, &[("/a", 404, 50), ("/b", 404, 10)]);
     assert!(matches!(
-        found(&group)[..],
-        [(Some(2), Symptom::Refused { whole: true, .. })]
+        symptoms(&group)[..],
+        [(
+            Some(2),
+            HealthSymptom::Rejected {
+                fleet_wide: true,
+                ..
+            }
+        )]
     ));
-    assert_eq!(back(&group), Some(1));
+    assert_eq!(rollback_target(&group), Some(1));
 
     publish(&mut group, 1, None);
     serve(&mut group, 2, &[("/a", 200, 50), ("/b", 200, 10)]);
-    assert_eq!(found(&group), []);
-    assert_eq!(back(&group), None, "v1 is what serves, the others were bad");
+    assert_eq!(symptoms(&group), []);
+    assert_eq!(
+        rollback_target(&group),
+        None,
+        "v1 is what serves, the others were bad"
+    );
 }
 
 /// Nodes that are started anew have forgotten what an earlier version had, and an operator starts them anew first of all.
 #[test]
-fn an_outage_stays_one_when_the_nodes_are_started_anew() {
-    let mut group = served_well();
+fn an_outage_is_still_reported_after_the_nodes_restart() {
+    let mut group = with_healthy_v1();
     publish(&mut group, 2, None);
     serve(&mut group, 2, &[("/a", 404, 50), ("/b", 404, 10)]);
     serve(&mut group, 4, &[("(no route)", 404, 60)]);
-    let all = found(&group);
-    let whole = all
-        .iter()
-        .find(|(_, it)| matches!(it, Symptom::Refused { whole: true, .. }));
-    assert_eq!(whole.map(|(version, _)| *version), Some(Some(2)), "{all:?}");
+    let all = symptoms(&group);
+    let fleet_wide = all.iter().find(|(_, it)| {
+        matches!(
+            it,
+            HealthSymptom::Rejected {
+                fleet_wide: true,
+                ..
+            }
+        )
+    });
+    assert_eq!(
+        fleet_wide.map(|(version, _)| *version),
+        Some(Some(2)),
+        "{all:?}"
+    );
     serve(&mut group, 30, &[("(no route)", 404, 60)]);
-    let all = found(&group);
+    let all = symptoms(&group);
     assert!(
-        matches!(all[..], [(Some(2), Symptom::Refused { whole: true, .. })]),
+        matches!(
+            all[..],
+            [(
+                Some(2),
+                HealthSymptom::Rejected {
+                    fleet_wide: true,
+                    ..
+                }
+            )]
+        ),
         "{all:?}"
     );
 }
 
 #[test]
 fn an_endpoint_that_is_gone_has_no_alarm_of_its_own_any_more() {
-    let mut group = served_well();
+    let mut group = with_healthy_v1();
     serve(&mut group, 1, &[("/a", 503, 50), ("/b", 200, 500)]);
-    assert_eq!(found(&group).len(), 1);
+    assert_eq!(symptoms(&group).len(), 1);
     publish(&mut group, 3, None);
     serve(&mut group, 1, &[("/b", 200, 9_000)]);
-    assert_eq!(found(&group), []);
+    assert_eq!(symptoms(&group), []);
 }
 
 #[test]
-fn a_few_clients_that_never_learn_are_told_for_an_hour() {
-    let mut group = served_well();
+fn a_few_requests_for_a_removed_endpoint_are_reported_for_an_hour() {
+    let mut group = with_healthy_v1();
     publish(&mut group, 3, None);
     let rows = [("/a", 404, 3), ("/b", 200, 1_000)];
     serve(&mut group, 5, &rows);
-    let told = |group: &Group| matches!(found(group)[..], [(Some(2), Symptom::Gone { .. })]);
-    assert!(told(&group), "{:?}", found(&group));
+    let is_reported = |group: &TestCluster| {
+        matches!(
+            symptoms(group)[..],
+            [(Some(2), HealthSymptom::RemovedEndpoints { .. })]
+        )
+    };
+    assert!(is_reported(&group), "{:?}", symptoms(&group));
     serve(&mut group, 60, &rows);
-    assert_eq!(found(&group), []);
+    assert_eq!(symptoms(&group), []);
 }
 
 #[test]
-fn requests_that_a_version_refuses_are_told_and_those_of_an_attacker_are_not() {
-    let mut group = served_well();
+fn rejections_are_reported_if_a_version_causes_them_and_not_if_an_attacker_does() {
+    let mut group = with_healthy_v1();
     publish(&mut group, 5, None);
     // Somebody tries passwords and paths, and everybody else is served.
     let attack = [
@@ -169,94 +206,101 @@ fn requests_that_a_version_refuses_are_told_and_those_of_an_attacker_are_not() {
         ("(no route)", 404, 9_000),
     ];
     serve(&mut group, 3, &attack);
-    assert_eq!(found(&group), []);
-    assert_eq!(back(&group), Some(1));
+    assert_eq!(symptoms(&group), []);
+    assert_eq!(rollback_target(&group), Some(1));
 
     serve(&mut group, 6, &[("/a", 200, 50), ("/b", 200, 10)]);
     publish(&mut group, 6, None);
     serve(&mut group, 3, &[("/a", 200, 500), ("/b", 401, 10)]);
-    let refused = Symptom::Refused {
-        whole: false,
+    let rejected = HealthSymptom::Rejected {
+        fleet_wide: false,
         endpoint: Some(("/b".into(), "GET".into())),
         requests: 40,
-        refused: 40,
+        rejected: 40,
     };
-    assert_eq!(found(&group), [(Some(3), refused)]);
-    assert_eq!(back(&group), Some(2));
+    assert_eq!(symptoms(&group), [(Some(3), rejected)]);
+    assert_eq!(rollback_target(&group), Some(2));
 }
 
 #[test]
-fn steady_traffic_that_stays_away_since_a_version_is_told() {
-    let mut group = served_well();
+fn a_drop_in_steady_traffic_since_a_version_is_reported() {
+    let mut group = with_healthy_v1();
     publish(&mut group, 7, None);
     serve(&mut group, 3, &[]);
-    let fallen = Symptom::Fallen {
+    let dropped = HealthSymptom::TrafficDrop {
         before: 120,
-        at_present: 0,
+        current: 0,
     };
-    assert_eq!(found(&group), [(Some(2), fallen)]);
+    assert_eq!(symptoms(&group), [(Some(2), dropped)]);
     // It served for long before anybody went home.
-    let mut group = served_well();
+    let mut group = with_healthy_v1();
     publish(&mut group, 7, None);
     serve(&mut group, 10, &[("/a", 200, 50), ("/b", 200, 10)]);
     serve(&mut group, 10, &[]);
-    assert_eq!(found(&group), []);
+    assert_eq!(symptoms(&group), []);
 }
 
 #[test]
 fn failures_name_the_version_with_which_they_began_if_they_began_with_one() {
-    let mut group = served_well();
+    let mut group = with_healthy_v1();
     publish(&mut group, 8, None);
     serve(&mut group, 2, &[("/a", 503, 50), ("/b", 200, 10)]);
-    let all = found(&group);
+    let all = symptoms(&group);
     assert!(
-        matches!(all[..], [(Some(2), Symptom::Fleet { .. })]),
+        matches!(all[..], [(Some(2), HealthSymptom::Fleet { .. })]),
         "{all:?}"
     );
-    assert_eq!(back(&group), Some(1));
-    let mut group = served_well();
+    assert_eq!(rollback_target(&group), Some(1));
+    let mut group = with_healthy_v1();
     publish(&mut group, 8, None);
     serve(&mut group, 20, &[("/a", 200, 50), ("/b", 200, 10)]);
     serve(&mut group, 2, &[("/a", 503, 50), ("/b", 200, 10)]);
-    let all = found(&group);
+    let all = symptoms(&group);
     assert!(
-        matches!(all[..], [(None, Symptom::Fleet { .. })]),
+        matches!(all[..], [(None, HealthSymptom::Fleet { .. })]),
         "{all:?}"
     );
 }
 
 #[test]
-fn a_version_that_the_gateways_refused_is_none_to_go_back_to() {
-    let mut group = served_well();
+fn a_version_that_the_gateways_refused_is_not_a_rollback_target() {
+    let mut group = with_healthy_v1();
     publish(&mut group, 9, Some("no such endpoint"));
     serve(&mut group, 3, &[("/a", 200, 50), ("/b", 200, 10)]);
-    assert_eq!(back(&group), Some(1), "which the nodes still serve");
+    assert_eq!(
+        rollback_target(&group),
+        Some(1),
+        "which the nodes still serve"
+    );
     publish(&mut group, 10, None);
     serve(&mut group, 3, &[("/a", 200, 50), ("/b", 200, 10)]);
-    assert_eq!((found(&group), back(&group)), (Vec::new(), Some(1)));
+    assert_eq!(
+        (symptoms(&group), rollback_target(&group)),
+        (Vec::new(), Some(1))
+    );
 }
 
 #[test]
 fn the_newest_version_serves_well_once_it_has_answered_and_while_nothing_is_wrong_with_it() {
     let good = [("/a", 200, 50), ("/b", 200, 10)];
-    let mut group = served_well();
-    assert!(is_well(&group));
+    let mut group = with_healthy_v1();
+    assert!(is_healthy(&group));
     publish(&mut group, 5, None);
-    assert!(!is_well(&group), "nobody has asked it yet");
+    assert!(!is_healthy(&group), "nobody has asked it yet");
     serve(&mut group, 3, &good);
-    assert!(is_well(&group));
+    assert!(is_healthy(&group));
     serve(&mut group, 9, &good);
     serve(&mut group, 6, &[("/a", 503, 50), ("/b", 200, 10)]);
-    assert!(!is_well(&group), "it fails, whoever is to blame");
+    assert!(!is_healthy(&group), "it fails, whoever is to blame");
 
     // Few of the requests are for what is gone, and somebody misses it.
-    let mut group = served_well();
+    let mut group = with_healthy_v1();
     publish(&mut group, 3, None);
     serve(&mut group, 5, &[("/a", 404, 3), ("/b", 200, 1_000)]);
-    assert!(!is_well(&group));
+    assert!(!is_healthy(&group));
 
-    let mut group = served_well();
+    let mut group = with_healthy_v1();
     publish(&mut group, 9, Some("no such endpoint"));
     serve(&mut group, 3, &good);
-    assert!(!is_well(&group), "a gateway refuses it");
+    assert!(!is_healthy(&group), "a gateway refuses it");
 }

@@ -1,7 +1,7 @@
 //! Decides whether one share, such as an endpoint's 5xx, is higher on the switched nodes than both baselines explain.
 
 use super::significance::dispersion;
-use crate::rollout::Share;
+use crate::rollout::RequestShare;
 
 /// The score from which a difference is confirmed, before the correction for the number of tests.
 const CONFIRMED_Z: f64 = 3.3;
@@ -43,28 +43,28 @@ pub(super) const MIN_BASELINE: u64 = 10;
 
 /// One interval on both sides.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Pair {
-    pub old: Share,
-    pub new: Share,
+pub(super) struct SharePair {
+    pub old: RequestShare,
+    pub new: RequestShare,
 }
 
 /// One share over the window and before it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Series {
-    pub intervals: Vec<Pair>,
+pub(super) struct ShareSeries {
+    pub intervals: Vec<SharePair>,
     /// The switched nodes before their switch, minute by minute.
-    pub past: Vec<Share>,
+    pub past: Vec<RequestShare>,
     /// The switched nodes before the latest batch, when the earlier ones had the change already.
-    pub latest_past: Share,
+    pub latest_past: RequestShare,
     /// The old nodes at that time.
-    pub peers_past: Share,
+    pub peers_past: RequestShare,
     /// Whether it has kept a past that the other series have lost, and that would then stand for a whole pool.
-    pub is_exception: bool,
+    pub skip_pooling: bool,
 }
 
 /// How large a difference must be.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Threshold {
+pub(super) struct FindingThreshold {
     pub odds: f64,
     /// The increase of the share.
     pub margin: f64,
@@ -79,64 +79,64 @@ pub(super) struct Threshold {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Certainty {
+pub(super) enum FindingCertainty {
     Suspected,
     Confirmed,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Difference {
-    pub certainty: Certainty,
-    pub new: Share,
+pub(super) struct ShareIncrease {
+    pub certainty: FindingCertainty,
+    pub new: RequestShare,
     /// The higher one of the two.
-    pub baseline: Share,
+    pub baseline: RequestShare,
 }
 
 /// The circumstances that all assessments of one judgement share.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Context {
+pub(super) struct AssessmentContext {
     pub interval_ms: u64,
     /// How many subjects could show a difference by chance.
     pub tests: usize,
-    pub is_last_look: bool,
+    pub is_final_test: bool,
 }
 
-impl Context {
+impl AssessmentContext {
     /// Bonferroni's correction for the number of tests, on the scale of the normal distribution's tail.
     fn corrected(self, score: f64) -> f64 {
         (score.powi(2) + 2.0 * (self.tests.max(1) as f64).ln()).sqrt()
     }
 }
 
-impl Series {
-    pub fn new_total(&self) -> Share {
+impl ShareSeries {
+    pub fn new_total(&self) -> RequestShare {
         self.intervals.iter().map(|it| it.new).sum()
     }
 
-    pub fn old_total(&self) -> Share {
+    pub fn old_total(&self) -> RequestShare {
         self.intervals.iter().map(|it| it.old).sum()
     }
 
-    pub fn past_total(&self) -> Share {
+    pub fn past_total(&self) -> RequestShare {
         self.past.iter().copied().sum()
     }
 
     /// The last two intervals.
-    pub fn recent(&self) -> Pair {
+    pub fn recent(&self) -> SharePair {
         sum(&self.intervals[self.intervals.len().saturating_sub(2)..])
     }
 
     pub fn add(&mut self, other: &Self) {
-        if other.is_exception {
+        if other.skip_pooling {
             return;
         }
         self.intervals
-            .resize(other.intervals.len(), Pair::default());
+            .resize(other.intervals.len(), SharePair::default());
         for (sum, more) in self.intervals.iter_mut().zip(&other.intervals) {
             (sum.old, sum.new) = (sum.old + more.old, sum.new + more.new);
         }
         let minutes = self.past.len().max(other.past.len());
-        self.past.resize(minutes, Share::default());
+        self.past.resize(minutes, RequestShare::default());
         for (sum, more) in self.past.iter_mut().zip(&other.past) {
             *sum = *sum + *more;
         }
@@ -147,49 +147,49 @@ impl Series {
     /// Whether the past holds an incident that all nodes had, and that the old ones show to be over. It then explains nothing.
     pub fn has_past_incident(&self) -> bool {
         let (old, peers) = (self.old_total(), self.peers_past);
-        let is_over = peers.has_odds(2.0, old) && peers.z_score(old) >= INCIDENT_Z;
+        let is_over = peers.has_odds_ratio(2.0, old) && peers.z_score(old) >= INCIDENT_Z;
         is_over && !self.was_above_peers()
     }
 
     /// Whether the switched nodes had a higher share than the others before their switch.
     pub fn was_above_peers(&self) -> bool {
         let (own, peers) = (self.past_total(), self.peers_past);
-        own.has_odds(1.3, peers) && own.z_score(peers) >= SUPPORTING_Z
+        own.has_odds_ratio(1.3, peers) && own.z_score(peers) >= SUPPORTING_Z
     }
 
     /// Whether clients have brought the cases with them: the old nodes lost many, or the switched ones had them before this batch.
-    fn has_moved(&self, whole: &Trial) -> bool {
+    fn have_clients_moved(&self, overall: &SignificanceTest) -> bool {
         let old = self.old_total();
         let lost = -old.excess_over(self.peers_past);
-        let excess = whole.new.excess_over(whole.baseline);
-        let had_them = |before: Share| {
-            before.z_score(whole.baseline) >= INCIDENT_Z
-                && before.part() >= whole.baseline.part().midpoint(whole.new.part())
+        let excess = overall.new.excess_over(overall.baseline);
+        let had_cases = |before: RequestShare| {
+            before.z_score(overall.baseline) >= INCIDENT_Z
+                && before.fraction() >= overall.baseline.fraction().midpoint(overall.new.fraction())
         };
         (self.peers_past.z_score(old) >= SUPPORTING_Z && lost >= excess / 4.0)
-            || (old.all < MIN_BASELINE && had_them(self.peers_past))
-            || had_them(self.latest_past)
-            || self.is_within_node_spread(whole)
+            || (old.total < MIN_BASELINE && had_cases(self.peers_past))
+            || had_cases(self.latest_past)
+            || self.is_within_node_spread(overall)
     }
 
     /// Whether new nodes differ no more than the node that lent them its past did from the others. A client on that node is in both
     /// baselines, and never reached the new ones.
-    fn is_within_node_spread(&self, whole: &Trial) -> bool {
-        let (lent, peers) = (self.past_total(), self.peers_past);
-        let increase = whole.new.part() - whole.baseline.part();
-        self.latest_past.all == 0
-            && peers.z_score(lent) >= INCIDENT_Z
-            && increase <= 2.0 * (peers.part() - lent.part())
+    fn is_within_node_spread(&self, overall: &SignificanceTest) -> bool {
+        let (borrowed, peers) = (self.past_total(), self.peers_past);
+        let increase = overall.new.fraction() - overall.baseline.fraction();
+        self.latest_past.total == 0
+            && peers.z_score(borrowed) >= INCIDENT_Z
+            && increase <= 2.0 * (peers.fraction() - borrowed.fraction())
     }
 
     /// Whether the old nodes do much worse than before the switch.
     fn has_current_incident(&self) -> bool {
         let (old, peers) = (self.old_total(), self.peers_past);
-        old.has_odds(4.0, peers) && old.z_score(peers) >= INCIDENT_Z
+        old.has_odds_ratio(4.0, peers) && old.z_score(peers) >= INCIDENT_Z
     }
 
     /// The switched nodes' share when they switched.
-    pub fn at_switch(&self) -> Share {
+    pub fn at_switch(&self) -> RequestShare {
         self.relevant_past().iter().copied().sum()
     }
 
@@ -197,18 +197,18 @@ impl Series {
     pub fn rose_before_switch(&self) -> bool {
         let is_shifted = (1..self.past.len()).contains(&self.relevant_past().len());
         let mut shares = self.intervals.iter().map(|it| it.old + it.new);
-        let first = shares.find(|it| it.all > 0).unwrap_or_default();
-        is_shifted && first.part() >= self.at_switch().part() / 2.0
+        let first = shares.find(|it| it.total > 0).unwrap_or_default();
+        is_shifted && first.fraction() >= self.at_switch().fraction() / 2.0
     }
 
     /// The minutes that show the state at the switch: none of an incident that is over, and none from before an increase.
-    fn relevant_past(&self) -> &[Share] {
+    fn relevant_past(&self) -> &[RequestShare] {
         if self.has_past_incident() {
             return &[];
         }
         let total = self.past_total();
         let shifts = (1..self.past.len()).map(|minutes| {
-            let recent: Share = self.past[..minutes].iter().copied().sum();
+            let recent: RequestShare = self.past[..minutes].iter().copied().sum();
             (minutes, recent.z_score(total - recent))
         });
         let shift = shifts.max_by(|a, b| a.1.total_cmp(&b.1));
@@ -225,41 +225,46 @@ impl Series {
 
     /// Whether a gross increase just before the switch hit the old nodes too, and is over for them. Their past is one sum, which
     /// dilutes a short outage too much for [`Series::has_past_incident`].
-    fn was_short_outage(&self, recent: Share) -> bool {
+    fn was_short_outage(&self, recent: RequestShare) -> bool {
         let (total, peers, old) = (self.past_total(), self.peers_past, self.old_total());
-        let midpoint = (total - recent).part().midpoint(total.part());
-        recent.part() >= GROSS_INCREASE
-            && 2 * recent.some > total.some
-            && peers.part() >= midpoint
-            && old.part() < midpoint
+        let midpoint = (total - recent).fraction().midpoint(total.fraction());
+        recent.fraction() >= GROSS_INCREASE
+            && 2 * recent.count > total.count
+            && peers.fraction() >= midpoint
+            && old.fraction() < midpoint
             && recent.z_score(old) >= INCIDENT_Z
     }
 
     /// Without the intervals in which the old nodes had an incident, which would drown a smaller difference.
-    fn calm_intervals(&self) -> Vec<Pair> {
+    fn incident_free_intervals(&self) -> Vec<SharePair> {
         self.calm_indexes().map(|it| self.intervals[it]).collect()
     }
 
     /// The indexes of the intervals in which the old nodes had no incident.
     pub fn calm_indexes(&self) -> impl Iterator<Item = usize> {
         let mut sorted: Vec<_> = self.intervals.iter().map(|it| it.old).collect();
-        sorted.sort_by(|a, b| a.part().total_cmp(&b.part()));
-        let usual: Share = sorted.iter().take(sorted.len().div_ceil(2)).copied().sum();
-        let is_calm =
-            move |old: Share| !old.has_odds(4.0, usual) || old.z_score(usual) < INCIDENT_Z;
-        (0..self.intervals.len()).filter(move |it| is_calm(self.intervals[*it].old))
+        sorted.sort_by(|a, b| a.fraction().total_cmp(&b.fraction()));
+        let usual: RequestShare = sorted.iter().take(sorted.len().div_ceil(2)).copied().sum();
+        let is_incident_free = move |old: RequestShare| {
+            !old.has_odds_ratio(4.0, usual) || old.z_score(usual) < INCIDENT_Z
+        };
+        (0..self.intervals.len()).filter(move |it| is_incident_free(self.intervals[*it].old))
     }
 
     /// `None` where the switched nodes are not worse, or there is no baseline.
-    pub fn assess(&self, threshold: Threshold, context: Context) -> Option<Difference> {
-        let intervals = self.calm_intervals();
+    pub fn assess(
+        &self,
+        threshold: FindingThreshold,
+        context: AssessmentContext,
+    ) -> Option<ShareIncrease> {
+        let intervals = self.incident_free_intervals();
         let past = self.relevant_past();
-        if let Some(difference) = collapse(&intervals, past, threshold, context) {
+        if let Some(difference) = detect_collapse(&intervals, past, threshold, context) {
             return Some(difference);
         }
-        let whole = Trial::new(&intervals, past, threshold)?;
-        let excess = whole.new.excess_over(whole.baseline);
-        if threshold.follows_clients && self.has_moved(&whole) {
+        let overall = SignificanceTest::new(&intervals, past, threshold)?;
+        let excess = overall.new.excess_over(overall.baseline);
+        if threshold.follows_clients && self.have_clients_moved(&overall) {
             return None;
         }
         let extra = if threshold.is_touched {
@@ -267,23 +272,24 @@ impl Series {
         } else {
             UNTOUCHED_Z
         };
-        let is_high =
-            |pair: &Pair| pair.new.part() >= whole.baseline.part().midpoint(whole.new.part());
+        let is_high = |pair: &SharePair| {
+            pair.new.fraction() >= overall.baseline.fraction().midpoint(overall.new.fraction())
+        };
         let began_with_switch = intervals
             .iter()
-            .find(|it| it.new.all > 0)
+            .find(|it| it.new.total > 0)
             .is_some_and(is_high);
-        let burst_ms = if began_with_switch || sum(&intervals).old.all >= MIN_BASELINE {
+        let burst_ms = if began_with_switch || sum(&intervals).old.total >= MIN_BASELINE {
             BURST_MS
         } else {
             INCIDENT_MS
         };
         let outlasts = |duration_ms: u64, z: f64| {
             let length = duration_ms.div_ceil(context.interval_ms) as usize;
-            let rest = without_worst(&intervals, whole.baseline, length);
-            Trial::new(&rest, past, threshold).is_some_and(|it| it.plain_z >= z)
+            let rest = without_worst(&intervals, overall.baseline, length);
+            SignificanceTest::new(&rest, past, threshold).is_some_and(|it| it.unadjusted_z >= z)
         };
-        let is_large = whole.new.part() >= whole.baseline.part() + GROSS_INCREASE;
+        let is_large = overall.new.fraction() >= overall.baseline.fraction() + GROSS_INCREASE;
         let is_gross = threshold.is_touched
             && threshold.starts_at_switch
             && began_with_switch
@@ -292,85 +298,92 @@ impl Series {
         let is_ongoing = is_high(&self.recent());
         // A short past limits the score for ever, however many requests fail.
         let is_blatant =
-            excess >= BLATANT_EXCESS && whole.new.has_odds(BLATANT_ODDS, whole.baseline);
-        let needed = if context.is_last_look && is_blatant {
+            excess >= BLATANT_EXCESS && overall.new.has_odds_ratio(BLATANT_ODDS, overall.baseline);
+        let required_z = if context.is_final_test && is_blatant {
             SUPPORTING_Z
-        } else if context.is_last_look || is_large {
+        } else if context.is_final_test || is_large {
             context.corrected(CONFIRMED_Z)
         } else {
             context.corrected(EARLY_Z)
         };
-        let certainty = if whole.z >= needed + extra
+        let certainty = if overall.z >= required_z + extra
             && excess >= MIN_EXCESS
-            && (is_gross || outlasts(burst_ms, SUPPORTING_Z.min(needed - 0.5) + extra))
+            && (is_gross || outlasts(burst_ms, SUPPORTING_Z.min(required_z - 0.5) + extra))
         {
-            Certainty::Confirmed
-        } else if whole.plain_z >= SUSPECTED_Z + 2.0 * extra
+            FindingCertainty::Confirmed
+        } else if overall.unadjusted_z >= SUSPECTED_Z + 2.0 * extra
             && (is_ongoing || outlasts(BURST_MS, 1.0))
         {
-            Certainty::Suspected
+            FindingCertainty::Suspected
         } else {
             return None;
         };
-        Some(Difference {
+        Some(ShareIncrease {
             certainty,
-            new: whole.new,
-            baseline: whole.baseline,
+            new: overall.new,
+            baseline: overall.baseline,
         })
     }
 }
 
 /// Looks at the last intervals alone, because a long good window would dilute them and make them look like noise.
-fn collapse(
-    intervals: &[Pair],
-    past: &[Share],
-    threshold: Threshold,
-    context: Context,
-) -> Option<Difference> {
+fn detect_collapse(
+    intervals: &[SharePair],
+    past: &[RequestShare],
+    threshold: FindingThreshold,
+    context: AssessmentContext,
+) -> Option<ShareIncrease> {
     let count = BURST_MS.div_ceil(context.interval_ms) as usize + 1;
     let last = &intervals[intervals.len().checked_sub(count)?..];
-    let is_collapsed =
-        |it: &Pair| it.old.all > 0 && it.new.part() >= it.old.part() + COLLAPSE_INCREASE;
+    let is_collapsed = |it: &SharePair| {
+        it.old.total > 0 && it.new.fraction() >= it.old.fraction() + COLLAPSE_INCREASE
+    };
     if !threshold.is_touched || threshold.follows_clients || !last.iter().all(is_collapsed) {
         return None;
     }
-    let Trial {
+    let SignificanceTest {
         new, baseline, z, ..
-    } = Trial::new(last, past, threshold)?;
-    let is_confirmed = new.part() >= baseline.part() + COLLAPSE_INCREASE
+    } = SignificanceTest::new(last, past, threshold)?;
+    let is_confirmed = new.fraction() >= baseline.fraction() + COLLAPSE_INCREASE
         && new.excess_over(baseline) >= BLATANT_EXCESS
         && z >= INCIDENT_Z;
-    is_confirmed.then_some(Difference {
-        certainty: Certainty::Confirmed,
+    is_confirmed.then_some(ShareIncrease {
+        certainty: FindingCertainty::Confirmed,
         new,
         baseline,
     })
 }
 
 /// Some intervals against both baselines.
-struct Trial {
-    new: Share,
-    baseline: Share,
+struct SignificanceTest {
+    new: RequestShare,
+    baseline: RequestShare,
     /// As if requests failed independently.
-    plain_z: f64,
+    unadjusted_z: f64,
     z: f64,
 }
 
-impl Trial {
+impl SignificanceTest {
     /// `None` unless the difference reaches the threshold.
-    fn new(intervals: &[Pair], past: &[Share], threshold: Threshold) -> Option<Self> {
-        let Pair { old, new } = sum(intervals);
-        let before: Share = past.iter().copied().sum();
-        let lowest = [old, before].into_iter().filter(|it| it.all > 0);
-        let lowest = lowest.min_by(|a, b| a.part().total_cmp(&b.part()))?;
+    fn new(
+        intervals: &[SharePair],
+        past: &[RequestShare],
+        threshold: FindingThreshold,
+    ) -> Option<Self> {
+        let SharePair { old, new } = sum(intervals);
+        let before: RequestShare = past.iter().copied().sum();
+        let lowest = [old, before].into_iter().filter(|it| it.total > 0);
+        let lowest = lowest.min_by(|a, b| a.fraction().total_cmp(&b.fraction()))?;
         let agree = old.z_score(before).max(before.z_score(old)) < SUPPORTING_Z;
         // Baselines that agree are one larger sample. A small one alone could never be exceeded, and would excuse anything.
-        let can_veto = |it: &Share| {
-            let expected = it.all as f64 * (new.part() - lowest.part());
-            it.all > 0 && (expected >= INFORMATIVE_EXCESS || (!agree && *it != lowest))
+        let can_veto = |it: &RequestShare| {
+            let expected = it.total as f64 * (new.fraction() - lowest.fraction());
+            it.total > 0 && (expected >= INFORMATIVE_EXCESS || (!agree && *it != lowest))
         };
         let vetoes: Vec<_> = [old, before].into_iter().filter(can_veto).collect();
-        let highest = vetoes.iter().max_by(|a, b| a.part().total_cmp(&b.part()));
+        let highest = vetoes
+            .iter()
+            .max_by(|a, b| a.fraction().total_cmp(&b.fraction()));
         let baseline = highest.copied().unwrap_or(old + before);
         let odds = if vetoes.contains(&before) {
             threshold.odds
@@ -382,38 +395,38 @@ impl Trial {
         } else {
             odds * UNTOUCHED_ODDS
         };
-        let is_as_before = !new.has_odds(threshold.odds, before)
+        let is_as_before = !new.has_odds_ratio(threshold.odds, before)
             && before.log_likelihood_ratio(new, baseline) >= VETO_LOG_RATIO;
-        let is_large = new.has_odds(odds, baseline)
+        let is_large = new.has_odds_ratio(odds, baseline)
             && !is_as_before
-            && new.part() >= threshold.floor.max(baseline.part() + threshold.margin);
+            && new.fraction() >= threshold.floor.max(baseline.fraction() + threshold.margin);
         let reference = if agree { old + before } else { baseline };
         // A single baseline need not carry the whole proof, but must support it.
         let allowance = CONFIRMED_Z - SUPPORTING_Z;
         let supports = vetoes.iter().map(|it| new.z_score(*it) + allowance);
-        let plain_z = supports.fold(new.z_score(reference), f64::min);
+        let unadjusted_z = supports.fold(new.z_score(reference), f64::min);
         let mut spread = dispersion(intervals.iter().map(|it| it.new));
-        if old.all < MIN_BASELINE {
+        if old.total < MIN_BASELINE {
             spread = spread.max(dispersion(past.iter().copied()));
         }
         is_large.then_some(Self {
             new,
             baseline,
-            plain_z,
-            z: plain_z / spread.sqrt(),
+            unadjusted_z,
+            z: unadjusted_z / spread.sqrt(),
         })
     }
 }
 
-fn sum(intervals: &[Pair]) -> Pair {
-    Pair {
+fn sum(intervals: &[SharePair]) -> SharePair {
+    SharePair {
         old: intervals.iter().map(|it| it.old).sum(),
         new: intervals.iter().map(|it| it.new).sum(),
     }
 }
 
 /// Without the `length` adjacent intervals that hold the most excess.
-fn without_worst(intervals: &[Pair], baseline: Share, length: usize) -> Vec<Pair> {
+fn without_worst(intervals: &[SharePair], baseline: RequestShare, length: usize) -> Vec<SharePair> {
     let stretches = intervals.windows(length).enumerate();
     let excesses = stretches.map(|(start, it)| (start, sum(it).new.excess_over(baseline)));
     let worst = excesses.max_by(|a, b| a.1.total_cmp(&b.1));

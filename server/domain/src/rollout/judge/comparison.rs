@@ -5,11 +5,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
-use crate::rollout::{Reason, Share, Subject};
+use crate::rollout::{FindingSubject, RequestShare, RolloutReason};
 
 /// The responses of one side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Figures {
+pub struct ResponseMetrics {
     pub requests: u64,
     pub errors: u64,
     pub client_errors: u64,
@@ -23,21 +23,21 @@ pub struct Figures {
 pub struct ComparedEndpoint {
     pub method: String,
     pub path: String,
-    pub new: Figures,
-    pub old: Figures,
+    pub new: ResponseMetrics,
+    pub old: ResponseMetrics,
 }
 
 /// What was compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Comparison {
+pub struct TrafficComparison {
     pub since_ms: Millis,
     pub until_ms: Millis,
     /// No old node gets requests: `old` is the switched nodes before their switch.
-    pub against_before: bool,
+    pub against_history: bool,
     /// The window is not judged, for lack of requests or of a baseline.
     pub quiet: bool,
-    pub new: Figures,
-    pub old: Figures,
+    pub new: ResponseMetrics,
+    pub old: ResponseMetrics,
     pub endpoints: Vec<ComparedEndpoint>,
 }
 
@@ -45,27 +45,27 @@ pub struct Comparison {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonDetails {
     /// The switched nodes before their switch, in total and for each of the comparison's endpoints.
-    pub before: Figures,
-    pub endpoints_before: Vec<Figures>,
-    pub notes: Vec<Note>,
+    pub before: ResponseMetrics,
+    pub endpoints_before: Vec<ResponseMetrics>,
+    pub notes: Vec<JudgeNote>,
 }
 
 /// An observation that stops nothing. Append at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Note {
+pub enum JudgeNote {
     /// A difference that may be chance, for which the window is extended.
-    Suspected(Reason),
+    Suspected(RolloutReason),
     /// A finding that was declared or accepted.
-    Expected(Reason),
+    Expected(RolloutReason),
     FailsAlike {
-        of: Subject,
-        new: Share,
-        old: Share,
+        subject: FindingSubject,
+        new: RequestShare,
+        old: RequestShare,
     },
     /// Some of its requests fail, and there is nothing to compare them with.
     NoBaseline {
-        of: Subject,
-        new: Share,
+        subject: FindingSubject,
+        new: RequestShare,
     },
     CheckPassed {
         name: String,
@@ -73,19 +73,19 @@ pub enum Note {
     },
     /// Its new failures come on top of its usual successes.
     AdditionalRequests {
-        of: Subject,
-        new: Share,
+        subject: FindingSubject,
+        new: RequestShare,
     },
 }
 
-impl Comparison {
+impl TrafficComparison {
     /// Whether a quiet window lacks a baseline rather than requests.
     pub fn lacks_baseline(&self, min_requests: u64) -> bool {
         self.quiet && self.new.requests >= min_requests && self.old.requests < min_requests
     }
 }
 
-impl Note {
+impl JudgeNote {
     /// Stable, for programs.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -98,40 +98,42 @@ impl Note {
         }
     }
 
-    pub fn subject(&self) -> Option<&Subject> {
+    pub fn subject(&self) -> Option<&FindingSubject> {
         match self {
             Self::Suspected(reason) | Self::Expected(reason) => reason.subject(),
-            Self::FailsAlike { of, .. }
-            | Self::NoBaseline { of, .. }
-            | Self::AdditionalRequests { of, .. } => Some(of),
+            Self::FailsAlike { subject, .. }
+            | Self::NoBaseline { subject, .. }
+            | Self::AdditionalRequests { subject, .. } => Some(subject),
             Self::CheckPassed { .. } => None,
         }
     }
 }
 
-impl fmt::Display for Note {
+impl fmt::Display for JudgeNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Suspected(reason) => write!(f, "may be chance: {reason}"),
-            Self::Expected(reason @ Reason::ClientErrors { new, .. }) if new.some == new.all => {
+            Self::Expected(reason @ RolloutReason::ClientErrors { new, .. })
+                if new.count == new.total =>
+            {
                 write!(
                     f,
                     "expected: {reason}. No request succeeds any more: if one with valid credentials fails too, abort"
                 )
             }
             Self::Expected(reason) => write!(f, "expected: {reason}"),
-            Self::FailsAlike { of, new, old } => write!(
+            Self::FailsAlike { subject, new, old } => write!(
                 f,
-                "{of} fails with the change ({new}) and without it ({old}), which does not block"
+                "{subject} fails with the change ({new}) and without it ({old}), which does not block"
             ),
-            Self::NoBaseline { of, new } => write!(
+            Self::NoBaseline { subject, new } => write!(
                 f,
-                "{of} is not judged: {new} fail, and there are no requests to compare with"
+                "{subject} is not judged: {new} fail, and there are no requests to compare with"
             ),
             Self::CheckPassed { name, text } => write!(f, "check {name} passed: {text}"),
-            Self::AdditionalRequests { of, new } => write!(
+            Self::AdditionalRequests { subject, new } => write!(
                 f,
-                "{of}: {new} fail, but as many succeed as before, which points to a new client and does not block"
+                "{subject}: {new} fail, but as many succeed as before, which points to a new client and does not block"
             ),
         }
     }

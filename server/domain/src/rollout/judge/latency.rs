@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::assessment::{Difference, MIN_BASELINE, Series, Threshold};
-use super::statistics::{Latencies, Metric, cache_misses, merged};
+use super::assessment::{FindingThreshold, MIN_BASELINE, ShareIncrease, ShareSeries};
+use super::statistics::{LatencyDistributions, ShareMetric, cache_misses, merged};
 use super::statuses::{failed_calls, server_errors};
-use super::target::Target;
-use super::{Case, Findings};
-use crate::rollout::{FindingKind, JUDGE_LEVEL, Reason, Share, Subject};
-use crate::series::{Cells, Merged};
+use super::target::JudgeTarget;
+use super::{FindingCollector, JudgeInput};
+use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestShare, RolloutReason};
+use crate::series::{MergedSeries, PackedSeries};
 
 /// The lower ones find a slowdown that a heavy tail or a small sample hides from the p99.
 const PERCENTILES: [u8; 3] = [99, 90, 50];
@@ -18,48 +18,49 @@ const MIN_MISSES: u64 = 20;
 const MISS_QUANTILE: f64 = 0.95;
 const SLOW_MISS_SHARE: f64 = 0.1;
 /// Failures and rejections are fast. With this much fewer of them, a higher latency means nothing.
-const MORE_SUCCESSES: f64 = 0.1;
+const MAX_SUCCESS_INCREASE: f64 = 0.1;
 /// An endpoint or a backend counts as repaired when the share of its failures falls by this much, which can move the p99.
 const MIN_REPAIRED_SHARE: f64 = 0.01;
 /// The repaired share is an estimate, so twice as many requests may be slow, but at most this share more.
 const MAX_REPAIR_ALLOWANCE: f64 = 0.2;
 
 /// One percentile of one endpoint.
-struct Percentile {
-    series: Series,
+struct PercentileComparison {
+    series: ShareSeries,
     /// The share of requests that may exceed the limit.
     floor: f64,
     new_ms: f64,
     baseline_ms: f64,
 }
 
-pub(super) fn slow(
-    case: &Case<'_>,
-    targets: &[Target<'_>],
-    backends: &[Target<'_>],
-    findings: &mut Findings,
+pub(super) fn check(
+    input: &JudgeInput<'_>,
+    targets: &[JudgeTarget<'_>],
+    backends: &[JudgeTarget<'_>],
+    findings: &mut FindingCollector,
 ) {
     let repaired_backends = repaired_backends(backends);
-    let mut pooled = PERCENTILES.map(|_| Series::default());
-    let (mut all_new, mut all_old, mut pooled_targets) = (Merged::default(), Merged::default(), 0);
+    let mut pooled = PERCENTILES.map(|_| ShareSeries::default());
+    let (mut all_new, mut all_old, mut pooled_targets) =
+        (MergedSeries::default(), MergedSeries::default(), 0);
     for target in targets {
         let (impact, latencies) = (&target.impact, target.statistics.latencies());
-        let has_control = latencies.old.measured() >= MIN_BASELINE;
+        let has_control = latencies.old.latency_count() >= MIN_BASELINE;
         // A cold cache is slow. Without old nodes, so may be the backend of an untouched endpoint.
         if (impact.has_cache && !impact.backends_changed) || !(impact.is_changed || has_control) {
             continue;
         }
         let repaired = repaired_requests(target, &repaired_backends);
-        let is_expected = target.is_expected(case, FindingKind::Slow);
+        let is_expected = target.is_expected(input, FindingKind::Slow);
         let is_pooled = impact.is_changed && !is_expected && repaired.is_none();
         let mut found = Vec::new();
         for (percentile, pooled) in PERCENTILES.into_iter().zip(&mut pooled) {
-            let Some(mut it) = measure(case, target, &latencies, percentile) else {
+            let Some(mut it) = measure(input, target, &latencies, percentile) else {
                 continue;
             };
             if let Some(repaired) = repaired {
                 // Fast failures have lowered the baseline's other percentiles.
-                if percentile < 99 && repaired >= MORE_SUCCESSES {
+                if percentile < 99 && repaired >= MAX_SUCCESS_INCREASE {
                     continue;
                 }
                 it.floor += repaired + repaired.min(MAX_REPAIR_ALLOWANCE);
@@ -93,14 +94,14 @@ pub(super) fn slow(
     for (percentile, series) in PERCENTILES.into_iter().zip(&pooled) {
         let found =
             assess(series, tail_share(percentile), true, findings).filter(|_| pooled_targets > 1);
-        let quantile = |it: &Merged| it.quantile(f64::from(percentile) / 100.0);
+        let quantile = |it: &MergedSeries| it.quantile(f64::from(percentile) / 100.0);
         if let (Some(found), Some(new_ms), Some(old_ms)) =
             (found, quantile(&all_new), quantile(&all_old))
         {
-            let of = Subject::AllEndpoints;
-            let is_expected = case.accepts(FindingKind::Slow, Some(&of));
+            let subject = FindingSubject::AllEndpoints;
+            let is_expected = input.accepts(FindingKind::Slow, Some(&subject));
             findings.add(
-                reason(of, percentile, new_ms, old_ms),
+                reason(subject, percentile, new_ms, old_ms),
                 found.certainty,
                 is_expected,
             );
@@ -109,7 +110,7 @@ pub(super) fn slow(
 }
 
 /// The repaired share of the most improved backend of each endpoint, by path and method.
-fn repaired_backends<'a>(backends: &[Target<'a>]) -> BTreeMap<(&'a str, &'a str), f64> {
+fn repaired_backends<'a>(backends: &[JudgeTarget<'a>]) -> BTreeMap<(&'a str, &'a str), f64> {
     let mut shares = BTreeMap::<_, f64>::new();
     for backend in backends {
         let Some(share) = repaired_share(backend, &failed_calls) else {
@@ -128,65 +129,67 @@ fn repaired_backends<'a>(backends: &[Target<'a>]) -> BTreeMap<(&'a str, &'a str)
 /// A timeout that was too short has cut the baseline's slowest requests off. An endpoint with several backends responds quickly, and
 /// with 200, while one of them is down or exceeds that timeout.
 fn repaired_requests(
-    target: &Target<'_>,
+    target: &JudgeTarget<'_>,
     repaired_backends: &BTreeMap<(&str, &str), f64>,
 ) -> Option<f64> {
     if !target.impact.is_changed {
         return None;
     }
-    let of_backends = (target.endpoints.iter()).filter_map(|it| repaired_backends.get(it).copied());
+    let backend_shares =
+        (target.endpoints.iter()).filter_map(|it| repaired_backends.get(it).copied());
     let own = repaired_share(target, &server_errors);
-    of_backends.chain(own).reduce(f64::max)
+    backend_shares.chain(own).reduce(f64::max)
 }
 
 /// By how much the share of failures has fallen, if to a third and by [`MIN_REPAIRED_SHARE`] against both baselines.
-fn repaired_share(target: &Target<'_>, failures: Metric<'_>) -> Option<f64> {
+fn repaired_share(target: &JudgeTarget<'_>, failures: ShareMetric<'_>) -> Option<f64> {
     let series = target.statistics.series(failures);
     let new = series.new_total();
     let baselines = [series.old_total(), series.past_total()].into_iter();
     let baselines = baselines
-        .filter(|it| it.all >= MIN_BASELINE)
-        .map(Share::part);
+        .filter(|it| it.total >= MIN_BASELINE)
+        .map(RequestShare::fraction);
     let lowest = baselines.clone().reduce(f64::min)?;
     let highest = baselines.reduce(f64::max)?;
-    let is_repaired = new.all >= MIN_BASELINE
-        && lowest >= (new.part() + MIN_REPAIRED_SHARE).max(3.0 * new.part());
-    is_repaired.then_some(highest - new.part())
+    let is_repaired = new.total >= MIN_BASELINE
+        && lowest >= (new.fraction() + MIN_REPAIRED_SHARE).max(3.0 * new.fraction());
+    is_repaired.then_some(highest - new.fraction())
 }
 
 /// `None` where this percentile cannot be compared.
 fn measure(
-    case: &Case<'_>,
-    target: &Target<'_>,
-    latencies: &Latencies,
+    input: &JudgeInput<'_>,
+    target: &JudgeTarget<'_>,
+    latencies: &LatencyDistributions,
     percentile: u8,
-) -> Option<Percentile> {
-    let Latencies { new, old, past } = latencies;
-    let successes = |it: &Merged| (it.class(2) + it.class(3)) as f64 / it.requests().max(1) as f64;
-    let mut baselines = [old, past].into_iter().filter(|it| it.measured() > 0);
+) -> Option<PercentileComparison> {
+    let LatencyDistributions { new, old, past } = latencies;
+    let successes =
+        |it: &MergedSeries| (it.class(2) + it.class(3)) as f64 / it.requests().max(1) as f64;
+    let mut baselines = [old, past].into_iter().filter(|it| it.latency_count() > 0);
     let tolerance = if percentile == 99 {
         0.5
     } else {
-        MORE_SUCCESSES
+        MAX_SUCCESS_INCREASE
     };
     if baselines.any(|it| successes(new) >= successes(it) + tolerance) {
         return None;
     }
     // The nodes of a distant zone make up the fleet's p99, but not its median. Only a node's own past shows where it stands.
-    let has_own_past = past.measured() >= MIN_BASELINE && !case.history.is_borrowed;
-    let can_be_stored = case.state.meta().feature_level >= JUDGE_LEVEL;
+    let has_own_past = past.latency_count() >= MIN_BASELINE && !input.history.is_borrowed;
+    let can_be_stored = input.state.meta().feature_level >= JUDGE_LEVEL;
     if percentile < 99 && !(has_own_past && can_be_stored) {
         return None;
     }
     let level = f64::from(percentile) / 100.0;
     // With nodes in two zones, a small shift of traffic moves the median from one to the other.
-    let is_mixed = case.new_nodes.len() > 1 && percentile < 99;
+    let is_mixed = input.new_nodes.len() > 1 && percentile < 99;
     let baseline_level = if is_mixed {
         1.0 - (1.0 - level) / 4.0
     } else {
         level
     };
-    let baseline_of = |it: &Merged| {
+    let baseline_of = |it: &MergedSeries| {
         if target.impact.has_cache {
             miss_latency_ms(it)
         } else {
@@ -194,26 +197,26 @@ fn measure(
         }
     };
     let exceeding = |baseline_ms: f64| {
-        let limit = case.options.settings.latency_limit_ms(baseline_ms);
-        target.statistics.warm_series(&|cells: &Cells<'_>| {
-            let latencies = merged([cells]);
-            let all = latencies.measured();
-            let some = all - latencies.cumulative(&[limit])[0];
-            Share { some, all }
+        let limit = input.options.settings.latency_limit_ms(baseline_ms);
+        target.statistics.warm_series(&|packed: &PackedSeries<'_>| {
+            let latencies = merged([packed]);
+            let total = latencies.latency_count();
+            let count = total - latencies.cumulative(&[limit])[0];
+            RequestShare { count, total }
         })
     };
     let (old_ms, past_ms) = (baseline_of(old), baseline_of(past));
     // A backend's stall of a few seconds sets the old nodes' p99 for the whole window, and would excuse a lasting slowdown.
     let without_stalls = |old_ms: f64| {
         let usual_ms = past_ms.filter(|it| *it < old_ms).or(old.quantile(0.5))?;
-        let may_have_stalled = old_ms > case.options.settings.latency_limit_ms(usual_ms);
+        let may_have_stalled = old_ms > input.options.settings.latency_limit_ms(usual_ms);
         let series = (target.impact.is_changed && may_have_stalled).then(|| exceeding(usual_ms))?;
         baseline_of(&target.statistics.old_latencies_in(series.calm_indexes()))
     };
     let old_ms = old_ms.map(|it| without_stalls(it).unwrap_or(it));
     let new_ms = new.quantile(level)?;
     let lowest_ms = old_ms.into_iter().chain(past_ms).reduce(f64::min)?;
-    if new_ms <= case.options.settings.latency_limit_ms(lowest_ms) && !target.impact.is_changed {
+    if new_ms <= input.options.settings.latency_limit_ms(lowest_ms) && !target.impact.is_changed {
         return None;
     }
     let mut baseline_ms = old_ms.unwrap_or(lowest_ms);
@@ -225,9 +228,9 @@ fn measure(
     let mut floor = tail_share(percentile);
     if target.impact.has_cache {
         let misses = target.statistics.warm_misses();
-        floor = floor.max(SLOW_MISS_SHARE * misses.part());
+        floor = floor.max(SLOW_MISS_SHARE * misses.fraction());
     }
-    Some(Percentile {
+    Some(PercentileComparison {
         series,
         floor,
         new_ms,
@@ -236,9 +239,9 @@ fn measure(
 }
 
 /// Misses are the slowest requests of a warm cache, and all requests of a cold one. A few of them understate their spread.
-fn miss_latency_ms(latencies: &Merged) -> Option<f64> {
+fn miss_latency_ms(latencies: &MergedSeries) -> Option<f64> {
     let misses = cache_misses(latencies);
-    let miss_share = misses as f64 / latencies.measured().max(1) as f64;
+    let miss_share = misses as f64 / latencies.latency_count().max(1) as f64;
     let level = 1.0 - (1.0 - MISS_QUANTILE) * miss_share;
     latencies.quantile(level).filter(|_| misses >= MIN_MISSES)
 }
@@ -249,12 +252,12 @@ fn tail_share(percentile: u8) -> f64 {
 }
 
 fn assess(
-    series: &Series,
+    series: &ShareSeries,
     floor: f64,
     is_touched: bool,
-    findings: &Findings,
-) -> Option<Difference> {
-    let threshold = Threshold {
+    findings: &FindingCollector,
+) -> Option<ShareIncrease> {
+    let threshold = FindingThreshold {
         odds: SLOW_ODDS,
         margin: 0.0,
         floor,
@@ -265,17 +268,17 @@ fn assess(
     series.assess(threshold, findings.context)
 }
 
-fn reason(of: Subject, percentile: u8, new_ms: f64, old_ms: f64) -> Reason {
+fn reason(subject: FindingSubject, percentile: u8, new_ms: f64, old_ms: f64) -> RolloutReason {
     let (new_ms, old_ms) = (new_ms.round() as u64, old_ms.round() as u64);
     if percentile == 99 {
-        return Reason::Slow {
-            of,
+        return RolloutReason::Slow {
+            subject,
             new_p99_ms: new_ms,
             old_p99_ms: old_ms,
         };
     }
-    Reason::SlowPercentile {
-        of,
+    RolloutReason::SlowPercentile {
+        subject,
         percentile,
         new_ms,
         old_ms,

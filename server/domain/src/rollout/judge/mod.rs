@@ -19,15 +19,20 @@ mod statuses;
 mod target;
 mod volume;
 
-use super::evidence::{Interval, NodeObservation};
-use super::{Change, FindingKind, History, Impact, JudgeOptions, Reason, Rollout, Share, Subject};
-use crate::series::Kind;
+use super::evidence::{ComparisonInterval, NodeObservation};
+use super::{
+    ChangeImpact, FindingKind, FindingSubject, JudgeOptions, RequestShare, Rollout, RolloutChange,
+    RolloutReason, TrafficHistory,
+};
+use crate::series::SeriesKind;
 use crate::{ClusterState, Millis};
-use assessment::{Certainty, Context, MIN_BASELINE, Series};
-pub use comparison::{ComparedEndpoint, Comparison, ComparisonDetails, Figures, Note};
-use statistics::Statistics;
+use assessment::{AssessmentContext, FindingCertainty, MIN_BASELINE, ShareSeries};
+pub use comparison::{
+    ComparedEndpoint, ComparisonDetails, JudgeNote, ResponseMetrics, TrafficComparison,
+};
+use statistics::TargetStatistics;
 pub(super) use statistics::total_requests;
-use target::Target;
+use target::JudgeTarget;
 
 /// Of the endpoints whose figures are stored with the rollout, and of its notes.
 const MAX_STORED_ENDPOINTS: usize = 5;
@@ -38,97 +43,98 @@ const MAX_EXTENSION_MS: u64 = 600_000;
 
 /// The conclusion drawn from a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum JudgeVerdict {
     /// No switched node has sent a whole sample yet.
-    Unheard,
-    Fine,
+    NoSamples,
+    Healthy,
     /// Not judged, for lack of requests or of a baseline.
     Quiet,
     /// The window must go on: a difference may be chance, responses are missing, or no sample counts for latency yet.
     Undecided,
     /// Counts at once.
-    Worse(Reason),
+    Worse(RolloutReason),
     /// A node has no requests, or none for a removed endpoint that others serve, which counts at the window's end.
-    Idle(Reason),
+    Idle(RolloutReason),
     /// Both sides fail, which counts at the window's end.
-    Outage(Reason),
+    Outage(RolloutReason),
 }
 
 /// A comparison and its verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judgement {
-    pub comparison: Comparison,
+pub struct RolloutJudgement {
+    pub comparison: TrafficComparison,
     pub details: ComparisonDetails,
-    pub verdict: Verdict,
+    pub verdict: JudgeVerdict,
 }
 
 /// Everything that one judgement rests on.
-pub(super) struct Case<'a> {
+pub(super) struct JudgeInput<'a> {
     pub state: &'a ClusterState,
     pub rollout: &'a Rollout,
     pub options: &'a JudgeOptions,
     pub since_ms: Millis,
     pub until_ms: Millis,
-    pub intervals: &'a [&'a Interval],
+    pub intervals: &'a [&'a ComparisonInterval],
     pub interval_ms: u64,
     pub new_nodes: &'a [&'a NodeObservation],
     pub old_nodes: &'a [&'a NodeObservation],
-    pub history: &'a History,
-    pub impact: &'a Impact,
+    pub history: &'a TrafficHistory,
+    pub impact: &'a ChangeImpact,
 }
 
 /// Collects the results of all tests, the most specific first.
-struct Findings {
-    context: Context,
+struct FindingCollector {
+    context: AssessmentContext,
     /// Whether either baseline has requests for any endpoint.
     has_baseline: bool,
     /// Whether a changed endpoint may hang.
     lacks_responses: bool,
     /// See [`outage::by_interval`].
     outages: Vec<bool>,
-    confirmed: Option<Reason>,
-    suspected: Option<Reason>,
-    notes: Vec<Note>,
+    confirmed: Option<RolloutReason>,
+    suspected: Option<RolloutReason>,
+    notes: Vec<JudgeNote>,
 }
 
-impl Findings {
+impl FindingCollector {
     /// The share on the switched nodes, without the intervals of an outage.
-    fn outside_outages(&self, series: &Series) -> Share {
+    fn outside_outages(&self, series: &ShareSeries) -> RequestShare {
         let intervals = series.intervals.iter().zip(&self.outages);
         intervals.filter(|it| !it.1).map(|it| it.0.new).sum()
     }
 
-    fn add(&mut self, reason: Reason, certainty: Certainty, is_expected: bool) {
+    fn add(&mut self, reason: RolloutReason, certainty: FindingCertainty, is_expected: bool) {
         match certainty {
-            Certainty::Confirmed if is_expected => {
-                let note = Note::Expected(reason);
+            FindingCertainty::Confirmed if is_expected => {
+                let note = JudgeNote::Expected(reason);
                 let is_known =
-                    |it: &Note| it.kind() == note.kind() && it.subject() == note.subject();
+                    |it: &JudgeNote| it.kind() == note.kind() && it.subject() == note.subject();
                 if !self.notes.iter().any(is_known) {
                     self.notes.push(note);
                 }
             }
-            Certainty::Confirmed => drop(self.confirmed.get_or_insert(reason)),
-            Certainty::Suspected if is_expected => {}
-            Certainty::Suspected => drop(self.suspected.get_or_insert(reason)),
+            FindingCertainty::Confirmed => drop(self.confirmed.get_or_insert(reason)),
+            FindingCertainty::Suspected if is_expected => {}
+            FindingCertainty::Suspected => drop(self.suspected.get_or_insert(reason)),
         }
     }
 }
 
-impl Case<'_> {
+impl JudgeInput<'_> {
     fn excludes(&self, path: &str, method: &str) -> bool {
         let mut patterns = self.options.settings.exclude.iter();
         patterns.any(|it| it.matches(method, path))
     }
 
-    fn excuses_removal(&self, path: &str, method: &str) -> bool {
-        self.rollout.how.removals_confirmed
+    fn is_removal_declared(&self, path: &str, method: &str) -> bool {
+        self.rollout.options.removals_confirmed
             || (self.options).expects(FindingKind::Removed, Some((method, path)))
     }
 
     /// For a finding that is about no single endpoint.
-    fn accepts(&self, kind: FindingKind, subject: Option<&Subject>) -> bool {
-        let is_same = |it: &Reason| it.finding() == Some(kind) && it.subject() == subject;
+    fn accepts(&self, kind: FindingKind, subject: Option<&FindingSubject>) -> bool {
+        let is_same =
+            |it: &RolloutReason| it.finding_kind() == Some(kind) && it.subject() == subject;
         self.options.expects(kind, None) || self.rollout.accepted.iter().any(is_same)
     }
 
@@ -139,30 +145,30 @@ impl Case<'_> {
     }
 }
 
-pub(super) fn judge(case: &Case<'_>) -> Judgement {
-    let endpoints = Target::endpoints(case);
-    let totals = Statistics::collect(case, Kind::Total).pop_first();
+pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
+    let endpoints = JudgeTarget::endpoints(input);
+    let totals = TargetStatistics::collect(input, SeriesKind::Total).pop_first();
     let totals = totals.unwrap_or_default().1;
-    let [new, old, past] = totals.figures();
-    let min_requests = case.options.settings.min_requests();
+    let [new, old, past] = totals.metrics();
+    let min_requests = input.options.settings.min_requests();
     let has_baseline = old.requests + past.requests >= MIN_BASELINE.min(min_requests);
-    let findings = find(case, &endpoints, &totals, has_baseline);
+    let findings = collect_findings(input, &endpoints, &totals, has_baseline);
     // Scanners and misdirected probes say nothing about the version's endpoints.
     let routed = endpoints.iter().filter(|it| !it.is_unrouted());
     let judged: u64 = routed.map(|it| it.statistics.new_requests()).sum();
     let quiet = judged < min_requests || !has_baseline;
-    let verdict = verdict(case, &endpoints, &findings, quiet);
+    let verdict = verdict(input, &endpoints, &findings, quiet);
     let mut notes = findings.notes;
     if let Some(reason) = findings.suspected.filter(|_| findings.confirmed.is_none()) {
-        notes.insert(0, Note::Suspected(reason));
+        notes.insert(0, JudgeNote::Suspected(reason));
     }
     notes.truncate(MAX_NOTES);
     let against_before = old.requests < MIN_BASELINE && past.requests > old.requests;
-    let mut judgement = Judgement {
-        comparison: Comparison {
-            since_ms: case.since_ms,
-            until_ms: case.until_ms,
-            against_before,
+    let mut judgement = RolloutJudgement {
+        comparison: TrafficComparison {
+            since_ms: input.since_ms,
+            until_ms: input.until_ms,
+            against_history: against_before,
             quiet,
             new,
             old: if against_before { past } else { old },
@@ -179,108 +185,129 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
     judgement
 }
 
-fn find(
-    case: &Case<'_>,
-    endpoints: &[Target<'_>],
-    totals: &Statistics<'_>,
+fn collect_findings(
+    input: &JudgeInput<'_>,
+    endpoints: &[JudgeTarget<'_>],
+    totals: &TargetStatistics<'_>,
     has_baseline: bool,
-) -> Findings {
-    let is_tested = |it: &&Target<'_>| it.impact.is_changed && it.statistics.new_requests() > 0;
-    let mut findings = Findings {
-        context: Context {
-            interval_ms: case.interval_ms,
-            is_last_look: !case.may_extend() && !case.rollout.is_watched(),
+) -> FindingCollector {
+    let is_tested =
+        |it: &&JudgeTarget<'_>| it.impact.is_changed && it.statistics.new_requests() > 0;
+    let mut findings = FindingCollector {
+        context: AssessmentContext {
+            interval_ms: input.interval_ms,
+            is_final_test: !input.may_extend() && !input.rollout.is_watched(),
             tests: endpoints.iter().filter(is_tested).count(),
         },
         has_baseline,
         lacks_responses: endpoints.iter().any(|it| volume::is_starved(it, totals)),
-        outages: outage::by_interval(case, endpoints),
+        outages: outage::by_interval(input, endpoints),
         confirmed: None,
         suspected: None,
         notes: Vec::new(),
     };
-    let all = Subject::AllEndpoints;
-    statuses::errors(
-        case,
+    let all = FindingSubject::AllEndpoints;
+    statuses::check_errors(
+        input,
         endpoints,
         &statuses::server_errors,
         all,
         &mut findings,
     );
-    client_errors::find(case, endpoints, &mut findings);
-    statuses::redirects(case, endpoints, &mut findings);
-    statuses::rejections_gone(case, endpoints, &mut findings);
+    client_errors::check(input, endpoints, &mut findings);
+    statuses::check_redirects(input, endpoints, &mut findings);
+    statuses::check_rejections_gone(input, endpoints, &mut findings);
     // The two engines use memory, and count their backends' errors, each in its own way.
-    let is_same_engine = !matches!(case.rollout.change, Change::Gateway(_));
+    let is_same_engine = !matches!(input.rollout.change, RolloutChange::Gateway(_));
     let mut backends = if is_same_engine {
-        Target::backends(case)
+        JudgeTarget::backends(input)
     } else {
         Vec::new()
     };
-    latency::slow(case, endpoints, &backends, &mut findings);
-    let mut of_nodes = vec![processes::crashes(case)];
+    latency::check(input, endpoints, &backends, &mut findings);
+    let mut node_findings = vec![processes::crashes(input)];
     if is_same_engine {
         // An endpoint with several backends responds with 200 although one of them fails.
         backends.retain(|it| {
-            !it.is_mirrored_by_callers(case) && !volume::has_usual_failures(it, totals)
+            !it.is_mirrored_by_callers(input) && !volume::has_usual_failures(it, totals)
         });
-        let all = Subject::AllBackends;
-        statuses::errors(case, &backends, &statuses::failed_calls, all, &mut findings);
-        of_nodes.push(processes::memory(case));
+        let all = FindingSubject::AllBackends;
+        statuses::check_errors(
+            input,
+            &backends,
+            &statuses::failed_calls,
+            all,
+            &mut findings,
+        );
+        node_findings.push(processes::memory(input));
     }
-    for reason in of_nodes.into_iter().flatten() {
-        let is_expected = reason.finding().is_some_and(|it| case.accepts(it, None));
-        findings.add(reason, Certainty::Confirmed, is_expected);
+    for reason in node_findings.into_iter().flatten() {
+        let is_expected = reason
+            .finding_kind()
+            .is_some_and(|it| input.accepts(it, None));
+        findings.add(reason, FindingCertainty::Confirmed, is_expected);
     }
     findings
 }
 
-fn verdict(case: &Case<'_>, endpoints: &[Target<'_>], findings: &Findings, quiet: bool) -> Verdict {
-    let is_new = |found: &Reason| !case.rollout.accepted.iter().any(|it| it.is_like(found));
-    let idle = processes::idle(case).filter(|_| !case.accepts(FindingKind::NoTraffic, None));
-    let is_doubtful = findings.suspected.is_some() || findings.lacks_responses || idle.is_some();
-    let is_warm = case.intervals.iter().any(|it| !it.new.warm.is_empty());
+fn verdict(
+    input: &JudgeInput<'_>,
+    endpoints: &[JudgeTarget<'_>],
+    findings: &FindingCollector,
+    quiet: bool,
+) -> JudgeVerdict {
+    let is_new = |found: &RolloutReason| {
+        !input
+            .rollout
+            .accepted
+            .iter()
+            .any(|it| it.is_same_finding(found))
+    };
+    let idle = processes::idle(input).filter(|_| !input.accepts(FindingKind::NoTraffic, None));
+    let is_inconclusive =
+        findings.suspected.is_some() || findings.lacks_responses || idle.is_some();
+    let is_warm = input.intervals.iter().any(|it| !it.new.warm.is_empty());
     if let Some(reason) = &findings.confirmed {
-        Verdict::Worse(reason.clone())
-    } else if case.intervals.is_empty() {
-        Verdict::Unheard
-    } else if let Some((reason, Certainty::Confirmed)) = idle {
-        Verdict::Idle(reason)
-    } else if let Some(reason) = statuses::removed_in_use(case, endpoints) {
-        Verdict::Idle(reason)
-    } else if let Some(reason) = outage::current(case, endpoints).filter(is_new) {
-        Verdict::Outage(reason)
-    } else if (!is_warm && !quiet) || (is_doubtful && case.may_extend()) {
-        Verdict::Undecided
+        JudgeVerdict::Worse(reason.clone())
+    } else if input.intervals.is_empty() {
+        JudgeVerdict::NoSamples
+    } else if let Some((reason, FindingCertainty::Confirmed)) = idle {
+        JudgeVerdict::Idle(reason)
+    } else if let Some(reason) = statuses::removed_in_use(input, endpoints) {
+        JudgeVerdict::Idle(reason)
+    } else if let Some(reason) = outage::current(input, endpoints).filter(is_new) {
+        JudgeVerdict::Outage(reason)
+    } else if (!is_warm && !quiet) || (is_inconclusive && input.may_extend()) {
+        JudgeVerdict::Undecided
     } else if quiet {
-        Verdict::Quiet
+        JudgeVerdict::Quiet
     } else {
-        Verdict::Fine
+        JudgeVerdict::Healthy
     }
 }
 
-impl Judgement {
+impl RolloutJudgement {
     /// Stores the figures of the endpoints that a finding or a note is about, then of the busiest.
-    fn add_endpoints(&mut self, endpoints: &[Target<'_>]) {
+    fn add_endpoints(&mut self, endpoints: &[JudgeTarget<'_>]) {
         let found = match &self.verdict {
-            Verdict::Worse(reason) => reason.subject(),
+            JudgeVerdict::Worse(reason) => reason.subject(),
             _ => None,
         };
-        let noted = self.details.notes.iter().filter_map(Note::subject);
-        let first: Vec<_> = found.into_iter().chain(noted).collect();
+        let noted = self.details.notes.iter().filter_map(JudgeNote::subject);
+        let prioritized: Vec<_> = found.into_iter().chain(noted).collect();
         let mut sorted: Vec<_> = endpoints.iter().collect();
         sorted.sort_by_key(|it| {
-            first
+            prioritized
                 .iter()
-                .position(|of| **of == it.subject)
+                .position(|subject| **subject == it.subject)
                 .unwrap_or(usize::MAX)
         });
         for target in sorted.into_iter().take(MAX_STORED_ENDPOINTS) {
-            let Subject::Endpoint { method, path } = target.subject.clone() else {
+            let FindingSubject::Endpoint { method, path } = target.subject.clone() else {
                 continue;
             };
-            let [new, old, past] = target.statistics.figures();
-            let old = if self.comparison.against_before {
+            let [new, old, past] = target.statistics.metrics();
+            let old = if self.comparison.against_history {
                 past
             } else {
                 old

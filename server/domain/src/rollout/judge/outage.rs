@@ -1,91 +1,94 @@
 //! Detects a backend's outage: both sides fail, and did not before. Endpoints that failed all along are no outage.
 
-use super::Case;
-use super::assessment::{MIN_BASELINE, Pair, Series};
+use super::JudgeInput;
+use super::assessment::{MIN_BASELINE, SharePair, ShareSeries};
 use super::statuses::{FAILING_SHARE, failed_alike, mostly_fails, server_errors};
-use super::target::Target;
-use crate::rollout::{FindingKind, Reason, Share};
+use super::target::JudgeTarget;
+use crate::rollout::{FindingKind, RequestShare, RolloutReason};
 
 /// With this share of failures, an endpoint shows nothing about its configuration.
-const DEAD_SHARE: f64 = 0.95;
+const TOTAL_FAILURE_SHARE: f64 = 0.95;
 
 /// The outage in the last intervals, if there is one.
-pub(super) fn current(case: &Case<'_>, targets: &[Target<'_>]) -> Option<Reason> {
-    let pooled = pooled_errors(case, targets);
-    let Pair { old, new } = pooled.recent();
-    let old = if old.all >= MIN_BASELINE {
+pub(super) fn current(
+    input: &JudgeInput<'_>,
+    targets: &[JudgeTarget<'_>],
+) -> Option<RolloutReason> {
+    let pooled = pooled_errors(input, targets);
+    let SharePair { old, new } = pooled.recent();
+    let old = if old.total >= MIN_BASELINE {
         old
     } else {
         pooled.past_total()
     };
-    let outage = is_outage(&pooled, pooled.recent()).then_some(Reason::Backend { new, old });
-    outage.or_else(|| targets.iter().find_map(|it| hidden_change(case, it)))
+    let outage = is_outage(&pooled, pooled.recent()).then_some(RolloutReason::Backend { new, old });
+    outage.or_else(|| targets.iter().find_map(|it| masking_outage(input, it)))
 }
 
 /// An outage that would hide a mistyped backend: the endpoint worked until recently, and the change has not served it yet.
-fn hidden_change(case: &Case<'_>, target: &Target<'_>) -> Option<Reason> {
+fn masking_outage(input: &JudgeInput<'_>, target: &JudgeTarget<'_>) -> Option<RolloutReason> {
     let has_other_backends = target.impact.backends_changed && !target.impact.backends.is_empty();
-    if !has_other_backends || target.is_expected(case, FindingKind::Errors) {
+    if !has_other_backends || target.is_expected(input, FindingKind::Errors) {
         return None;
     }
     let series = target.failures(&server_errors);
     let (new, recent) = (series.new_total(), series.recent());
-    let is_dead = |it: Share| it.all == 0 || it.part() >= DEAD_SHARE;
+    let is_dead = |it: RequestShare| it.total == 0 || it.fraction() >= TOTAL_FAILURE_SHARE;
     let has_worked = series
         .past
         .iter()
-        .any(|it| it.all >= MIN_BASELINE && it.part() < 0.5);
-    let old = if series.old_total().all > 0 {
+        .any(|it| it.total >= MIN_BASELINE && it.fraction() < 0.5);
+    let old = if series.old_total().total > 0 {
         series.old_total()
     } else {
         series.at_switch()
     };
     let is_hidden =
-        has_worked && new.all >= MIN_BASELINE && is_dead(new) && is_dead(recent.old + recent.new);
-    is_hidden.then_some(Reason::Backend { new, old })
+        has_worked && new.total >= MIN_BASELINE && is_dead(new) && is_dead(recent.old + recent.new);
+    is_hidden.then_some(RolloutReason::Backend { new, old })
 }
 
 /// For each interval, whether the endpoints of both versions had an outage in it. An added one has no baseline that would show that.
-pub(super) fn by_interval(case: &Case<'_>, targets: &[Target<'_>]) -> Vec<bool> {
-    let pooled = pooled_errors(case, targets.iter().filter(|it| !it.impact.is_added));
-    let has_past = pooled.past_total().all >= MIN_BASELINE;
-    let had_outage = |at: usize| {
-        let interval = pooled.intervals.get(at);
+pub(super) fn by_interval(input: &JudgeInput<'_>, targets: &[JudgeTarget<'_>]) -> Vec<bool> {
+    let pooled = pooled_errors(input, targets.iter().filter(|it| !it.impact.is_added));
+    let has_past = pooled.past_total().total >= MIN_BASELINE;
+    let had_outage = |index: usize| {
+        let interval = pooled.intervals.get(index);
         interval
-            .is_some_and(|it| (has_past || it.old.all >= MIN_BASELINE) && is_outage(&pooled, *it))
+            .is_some_and(|it| (has_past || it.old.total >= MIN_BASELINE) && is_outage(&pooled, *it))
     };
-    (0..case.intervals.len()).map(had_outage).collect()
+    (0..input.intervals.len()).map(had_outage).collect()
 }
 
 fn pooled_errors<'t, 'a: 't>(
-    case: &Case<'_>,
-    targets: impl IntoIterator<Item = &'t Target<'a>>,
-) -> Series {
-    let mut pooled = Series::default();
+    input: &JudgeInput<'_>,
+    targets: impl IntoIterator<Item = &'t JudgeTarget<'a>>,
+) -> ShareSeries {
+    let mut pooled = ShareSeries::default();
     for target in targets {
         let series = target.failures(&server_errors);
         // Its long healthy past would make an outage that began before the rollout look new.
         let was_down = series.rose_before_switch() && failed_alike(&series).is_some();
-        if !was_down && !target.is_expected(case, FindingKind::Errors) {
+        if !was_down && !target.is_expected(input, FindingKind::Errors) {
             pooled.add(&series);
         }
     }
     pooled
 }
 
-fn is_outage(pooled: &Series, now: Pair) -> bool {
+fn is_outage(pooled: &ShareSeries, now: SharePair) -> bool {
     let past = pooled.past_total();
     // A change that fails less than the old nodes may be the fix.
-    let is_shared = now.old.all < MIN_BASELINE
-        || (is_down(now.old, past + pooled.peers_past) && !now.old.has_odds(2.0, now.new));
+    let is_shared = now.old.total < MIN_BASELINE
+        || (is_down(now.old, past + pooled.peers_past) && !now.old.has_odds_ratio(2.0, now.new));
     is_down(now.new, past) && is_shared
 }
 
-fn is_down(now: Share, before: Share) -> bool {
-    if before.all < MIN_BASELINE {
+fn is_down(now: RequestShare, before: RequestShare) -> bool {
+    if before.total < MIN_BASELINE {
         return mostly_fails(now, MIN_BASELINE);
     }
-    now.part() >= before.part() + FAILING_SHARE
-        && now.has_odds(3.0, before)
+    now.fraction() >= before.fraction() + FAILING_SHARE
+        && now.has_odds_ratio(3.0, before)
         && now.z_score(before) >= 4.0
 }

@@ -1,63 +1,63 @@
 //! Findings about the switched nodes themselves: crashes, leaks, and missing traffic.
 
-use super::assessment::Certainty;
-use super::{Case, total_requests};
-use crate::rollout::Reason;
+use super::assessment::FindingCertainty;
+use super::{JudgeInput, total_requests};
+use crate::rollout::RolloutReason;
 use crate::rollout::evidence::NodeObservation;
 use crate::rollout::history::NodeHistory;
 
 const MIB: u64 = 1 << 20;
 /// The requests that a node must be expected to get before it counts that it got none.
-const IDLE_REQUESTS: u64 = 20;
+const MIN_EXPECTED_REQUESTS: u64 = 20;
 /// A node that had requests in the window must go without for longer than a pause between a client's bursts.
 const MIN_IDLE_MS: u64 = 55_000;
 /// After completion, fewer crashes in the fleet are put down to the machines.
 const MIN_WATCHED_CRASHES: u64 = 3;
 
-fn history(case: &Case<'_>, node: &NodeObservation) -> NodeHistory {
-    let known = case.history.nodes.get(&node.node.id);
+fn history(input: &JudgeInput<'_>, node: &NodeObservation) -> NodeHistory {
+    let known = input.history.nodes.get(&node.node.id);
     known.copied().unwrap_or_default()
 }
 
 /// A canary must not crash at all. Of many nodes a tenth must, and twice as often as the old nodes and as they did before.
-pub(super) fn crashes(case: &Case<'_>) -> Option<Reason> {
+pub(super) fn crashes(input: &JudgeInput<'_>) -> Option<RolloutReason> {
     let sum = |nodes: &[&NodeObservation]| nodes.iter().map(|it| it.crashes).sum::<u64>();
-    let (new, old) = (sum(case.new_nodes), sum(case.old_nodes));
-    let (new_nodes, old_nodes) = (case.new_nodes.len() as u64, case.old_nodes.len() as u64);
+    let (new, old) = (sum(input.new_nodes), sum(input.old_nodes));
+    let (new_nodes, old_nodes) = (input.new_nodes.len() as u64, input.old_nodes.len() as u64);
     let exceeds_old = match old_nodes {
-        0 => new >= MIN_WATCHED_CRASHES || !case.rollout.is_watched(),
+        0 => new >= MIN_WATCHED_CRASHES || !input.rollout.is_watched(),
         _ => new * old_nodes > 2 * old * new_nodes,
     };
-    let window_ms = (case.until_ms - case.since_ms) as f64;
-    let usual = case.new_nodes.iter().map(|node| {
-        let before = history(case, node);
+    let window_ms = (input.until_ms - input.since_ms) as f64;
+    let usual = input.new_nodes.iter().map(|node| {
+        let before = history(input, node);
         let scaled = before.restarts as f64 * window_ms / before.covered_ms.max(1) as f64;
         scaled.max(before.restarts.min(1) as f64)
     });
     let exceeds_past = new as f64 > 2.0 * usual.sum::<f64>();
-    let worst = case.new_nodes.iter().max_by_key(|it| it.crashes)?;
-    (exceeds_old && exceeds_past && new * 10 >= new_nodes).then(|| Reason::Restarts {
+    let worst = input.new_nodes.iter().max_by_key(|it| it.crashes)?;
+    (exceeds_old && exceeds_past && new * 10 >= new_nodes).then(|| RolloutReason::Restarts {
         node: worst.node.clone(),
         restarts: worst.crashes,
     })
 }
 
 /// Memory that is far above both baselines and still grows. A new process grows for a while, and a larger configuration takes more.
-pub(super) fn memory(case: &Case<'_>) -> Option<Reason> {
-    let of_old_nodes = case
+pub(super) fn memory(input: &JudgeInput<'_>) -> Option<RolloutReason> {
+    let old_memory = input
         .intervals
         .iter()
         .map(|it| it.old.all.header().memory_bytes);
-    let of_old_nodes = of_old_nodes.max().unwrap_or(0);
-    let baseline = |node: &NodeObservation| of_old_nodes.max(history(case, node).memory_bytes);
-    let leaking = case.new_nodes.iter().filter(|it| {
+    let old_memory = old_memory.max().unwrap_or(0);
+    let baseline = |node: &NodeObservation| old_memory.max(history(input, node).memory_bytes);
+    let leaking = input.new_nodes.iter().filter(|it| {
         let old = baseline(it);
         old > 0
             && it.memory_bytes >= it.first_memory_bytes + 32 * MIB
             && it.memory_bytes > old + old / 2 + 64 * MIB
     });
     let worst = leaking.max_by_key(|it| it.memory_bytes)?;
-    Some(Reason::Memory {
+    Some(RolloutReason::Memory {
         node: worst.node.clone(),
         from_mib: worst.first_memory_bytes / MIB,
         to_mib: worst.memory_bytes / MIB,
@@ -66,37 +66,37 @@ pub(super) fn memory(case: &Case<'_>) -> Option<Reason> {
 }
 
 /// A switched node whose requests have ended, although the old nodes have many and it had many before.
-pub(super) fn idle(case: &Case<'_>) -> Option<(Reason, Certainty)> {
-    let are_all_idle = case.new_nodes.iter().all(|it| it.idle_ms > 0);
+pub(super) fn idle(input: &JudgeInput<'_>) -> Option<(RolloutReason, FindingCertainty)> {
+    let are_all_idle = input.new_nodes.iter().all(|it| it.idle_ms > 0);
     let finding = |it: &&NodeObservation| {
-        let before = history(case, it);
-        let was_busy = before.requests * it.idle_ms >= IDLE_REQUESTS * before.covered_ms;
+        let before = history(input, it);
+        let was_busy = before.requests * it.idle_ms >= MIN_EXPECTED_REQUESTS * before.covered_ms;
         let is_idle = it.idle_ms > 0
             && was_busy
             && !(before.was_idle && it.requests == 0)
             && (it.expects_traffic || are_all_idle)
-            && case.state.draining(it.node.id).is_none();
-        let others = is_idle.then(|| requests_of_old_nodes(case, it))?;
+            && input.state.draining(it.node.id).is_none();
+        let others = is_idle.then(|| requests_of_old_nodes(input, it))?;
         // A balancer needs several failed probes to take a node out, so the first samples may have requests.
         let certainty = if it.requests == 0 || it.idle_ms >= MIN_IDLE_MS {
-            Certainty::Confirmed
+            FindingCertainty::Confirmed
         } else {
-            Certainty::Suspected
+            FindingCertainty::Suspected
         };
         let node = it.node.clone();
-        (others > 0 && others >= IDLE_REQUESTS * case.old_nodes.len() as u64)
-            .then_some((Reason::NoTraffic { node, others }, certainty))
+        (others > 0 && others >= MIN_EXPECTED_REQUESTS * input.old_nodes.len() as u64)
+            .then_some((RolloutReason::NoTraffic { node, others }, certainty))
     };
-    let findings = case.new_nodes.iter().filter_map(finding);
+    let findings = input.new_nodes.iter().filter_map(finding);
     findings.rev().max_by_key(|it| it.1)
 }
 
 /// During the time in which `node` has been idle.
-fn requests_of_old_nodes(case: &Case<'_>, node: &NodeObservation) -> u64 {
+fn requests_of_old_nodes(input: &JudgeInput<'_>, node: &NodeObservation) -> u64 {
     if node.requests == 0 {
-        return case.old_nodes.iter().map(|it| it.requests).sum();
+        return input.old_nodes.iter().map(|it| it.requests).sum();
     }
-    let count = (node.idle_ms + case.interval_ms / 2) / case.interval_ms;
-    let latest = case.intervals.iter().rev().take(count as usize);
+    let count = (node.idle_ms + input.interval_ms / 2) / input.interval_ms;
+    let latest = input.intervals.iter().rev().take(count as usize);
     latest.map(|it| total_requests(&it.old.all)).sum()
 }

@@ -7,98 +7,98 @@
 use std::iter::Sum;
 use std::ops::{Add, Sub};
 
-use crate::rollout::Share;
+use crate::rollout::RequestShare;
 
-impl Share {
-    pub(in crate::rollout) fn part(self) -> f64 {
-        self.some as f64 / self.all.max(1) as f64
+impl RequestShare {
+    pub(in crate::rollout) fn fraction(self) -> f64 {
+        self.count as f64 / self.total.max(1) as f64
     }
 
     /// The share of the other cases.
     pub(super) fn inverted(self) -> Self {
         Self {
-            some: self.all - self.some,
-            all: self.all,
+            count: self.total - self.count,
+            total: self.total,
         }
     }
 
     /// The number of cases beyond those that `baseline` predicts.
     pub(super) fn excess_over(self, baseline: Self) -> f64 {
-        self.some as f64 - self.all as f64 * baseline.part()
+        self.count as f64 - self.total as f64 * baseline.fraction()
     }
 
     /// Whether its odds are at least `times` those of `baseline`. For small shares that is their ratio.
-    pub(super) fn has_odds(self, times: f64, baseline: Self) -> bool {
-        let (own, other) = (self.part(), baseline.part());
-        own > other && own * (1.0 - other) >= times * other * (1.0 - own)
+    pub(super) fn has_odds_ratio(self, ratio: f64, baseline: Self) -> bool {
+        let (own, other) = (self.fraction(), baseline.fraction());
+        own > other && own * (1.0 - other) >= ratio * other * (1.0 - own)
     }
 
     /// How much better the rate of `first` explains this share than that of `second`.
     pub(super) fn log_likelihood_ratio(self, first: Self, second: Self) -> f64 {
         let [first, second] = [first, second].map(|it| {
             // Half a case on either side keeps the rate away from 0 and 1.
-            let rate = (it.some as f64 + 0.5) / (it.all as f64 + 1.0);
-            self.some as f64 * rate.ln() + (self.all - self.some) as f64 * (1.0 - rate).ln()
+            let rate = (it.count as f64 + 0.5) / (it.total as f64 + 1.0);
+            self.count as f64 * rate.ln() + (self.total - self.count) as f64 * (1.0 - rate).ln()
         });
         first - second
     }
 
     /// How far it lies above `baseline`; 0 if it does not.
     pub(super) fn z_score(self, baseline: Self) -> f64 {
-        if self.all == 0 || baseline.all == 0 {
+        if self.total == 0 || baseline.total == 0 {
             return 0.0;
         }
-        let common = (self + baseline).part();
+        let pooled = (self + baseline).fraction();
         // Yates' correction: half a case moves to the baseline.
         let cells = [(self, -0.5), (baseline, 0.5)].map(|(share, shift)| {
-            let all = share.all as f64;
-            (share.some as f64 + shift, all * common, all)
+            let total = share.total as f64;
+            (share.count as f64 + shift, total * pooled, total)
         });
         if cells[0].0 <= cells[0].1 {
             return 0.0;
         }
         let term = |observed: f64, expected: f64| observed * (observed / expected).ln();
-        let deviance = cells.map(|(observed, expected, all)| {
-            term(observed, expected) + term(all - observed, all - expected)
+        let deviance = cells.map(|(observed, expected, total)| {
+            term(observed, expected) + term(total - observed, total - expected)
         });
         (2.0 * deviance.iter().sum::<f64>()).max(0.0).sqrt()
     }
 }
 
 /// How many times more the shares vary than independent requests would (Pearson's statistic for each degree of freedom); at least 1.
-pub(super) fn dispersion(shares: impl Iterator<Item = Share> + Clone) -> f64 {
-    let shares = shares.filter(|it| it.all > 0);
-    let (count, mean) = (shares.clone().count(), shares.clone().sum::<Share>());
-    let variance = mean.part() * (1.0 - mean.part());
+pub(super) fn dispersion(shares: impl Iterator<Item = RequestShare> + Clone) -> f64 {
+    let shares = shares.filter(|it| it.total > 0);
+    let (count, mean) = (shares.clone().count(), shares.clone().sum::<RequestShare>());
+    let variance = mean.fraction() * (1.0 - mean.fraction());
     if count < 2 || variance == 0.0 {
         return 1.0;
     }
-    let squares = shares.map(|it| it.excess_over(mean).powi(2) / (it.all as f64 * variance));
+    let squares = shares.map(|it| it.excess_over(mean).powi(2) / (it.total as f64 * variance));
     (squares.sum::<f64>() / (count - 1) as f64).max(1.0)
 }
 
-impl Add for Share {
+impl Add for RequestShare {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
         Self {
-            some: self.some + other.some,
-            all: self.all + other.all,
+            count: self.count + other.count,
+            total: self.total + other.total,
         }
     }
 }
 
-impl Sub for Share {
+impl Sub for RequestShare {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {
-        let all = self.all.saturating_sub(other.all);
-        let some = self.some.saturating_sub(other.some).min(all);
-        Self { some, all }
+        let total = self.total.saturating_sub(other.total);
+        let count = self.count.saturating_sub(other.count).min(total);
+        Self { count, total }
     }
 }
 
-impl Sum for Share {
+impl Sum for RequestShare {
     fn sum<I: Iterator<Item = Self>>(shares: I) -> Self {
         shares.fold(Self::default(), Add::add)
     }
@@ -108,8 +108,8 @@ impl Sum for Share {
 mod tests {
     use super::*;
 
-    fn share(some: u64, all: u64) -> Share {
-        Share { some, all }
+    fn share(count: u64, total: u64) -> RequestShare {
+        RequestShare { count, total }
     }
 
     #[test]
@@ -138,8 +138,9 @@ mod tests {
 
     #[test]
     fn a_burst_is_dispersed_and_a_steady_rate_is_not() {
-        let of = |counts: [u64; 4]| dispersion(counts.into_iter().map(|it| share(it, 1_000)));
-        assert_eq!(of([9, 11, 10, 10]), 1.0);
-        assert!(of([0, 40, 0, 0]) > 30.0);
+        let dispersion_of =
+            |counts: [u64; 4]| dispersion(counts.into_iter().map(|it| share(it, 1_000)));
+        assert_eq!(dispersion_of([9, 11, 10, 10]), 1.0);
+        assert!(dispersion_of([0, 40, 0, 0]) > 30.0);
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::assessment::{Pair, Series};
-use super::{Case, Figures};
-use crate::rollout::Share;
-use crate::series::{Cells, Kind, Merged, Packed};
+use super::assessment::{SharePair, ShareSeries};
+use super::{JudgeInput, ResponseMetrics};
+use crate::rollout::RequestShare;
+use crate::series::{MergedSeries, PackedSeries, PackedWindow, SeriesKind};
 
 /// In a cache that is of any use, the request at this quantile is a hit.
 const HIT_QUANTILE: f64 = 0.25;
@@ -14,83 +14,84 @@ pub(super) const BROKEN_SHARE: f64 = 0.9;
 
 /// The two sides of an interval. A backend has a series for each of its hosts.
 #[derive(Clone, Default)]
-struct Sides<'a> {
-    old: Vec<Cells<'a>>,
-    new: Vec<Cells<'a>>,
+struct IntervalSeries<'a> {
+    old: Vec<PackedSeries<'a>>,
+    new: Vec<PackedSeries<'a>>,
 }
 
 /// The statistics of one endpoint, one backend, or all requests.
 #[derive(Clone, Default)]
-pub(super) struct Statistics<'a> {
-    all: Vec<Sides<'a>>,
-    warm: Vec<Sides<'a>>,
-    past: Vec<Vec<Cells<'a>>>,
-    fleet_past: Vec<Cells<'a>>,
-    switched_past: Vec<Cells<'a>>,
-    day: Vec<Cells<'a>>,
+pub(super) struct TargetStatistics<'a> {
+    all: Vec<IntervalSeries<'a>>,
+    warm: Vec<IntervalSeries<'a>>,
+    past: Vec<Vec<PackedSeries<'a>>>,
+    fleet_past: Vec<PackedSeries<'a>>,
+    switched_past: Vec<PackedSeries<'a>>,
+    day: Vec<PackedSeries<'a>>,
     spans_versions: bool,
     follows_failed_attempt: bool,
 }
 
 /// Reads one share from a series.
-pub(super) type Metric<'m> = &'m dyn Fn(&Cells<'_>) -> Share;
+pub(super) type ShareMetric<'m> = &'m dyn Fn(&PackedSeries<'_>) -> RequestShare;
 
 /// Whole latency distributions.
-pub(super) struct Latencies {
-    pub new: Merged,
-    pub old: Merged,
-    pub past: Merged,
+pub(super) struct LatencyDistributions {
+    pub new: MergedSeries,
+    pub old: MergedSeries,
+    pub past: MergedSeries,
 }
 
 /// Failures out of cache misses.
-pub(super) struct MissFailures {
-    pub baseline: Share,
-    pub new: Share,
+pub(super) struct CacheMissFailures {
+    pub baseline: RequestShare,
+    pub new: RequestShare,
 }
 
-impl<'a> Statistics<'a> {
+impl<'a> TargetStatistics<'a> {
     /// By path and method, or by URL pattern alone for backends, whose hosts may be what has changed.
-    pub fn collect(case: &Case<'a>, kind: Kind) -> BTreeMap<(&'a str, &'a str), Self> {
+    pub fn collect(input: &JudgeInput<'a>, kind: SeriesKind) -> BTreeMap<(&'a str, &'a str), Self> {
         let empty = Self {
-            all: vec![Sides::default(); case.intervals.len()],
-            warm: vec![Sides::default(); case.intervals.len()],
-            past: vec![Vec::new(); case.history.minutes.len()],
-            spans_versions: case.history.spans_versions,
-            follows_failed_attempt: case.history.follows_failed_attempt,
+            all: vec![IntervalSeries::default(); input.intervals.len()],
+            warm: vec![IntervalSeries::default(); input.intervals.len()],
+            past: vec![Vec::new(); input.history.minutes.len()],
+            spans_versions: input.history.spans_versions,
+            follows_failed_attempt: input.history.follows_failed_attempt,
             ..Self::default()
         };
-        let aliases = case.impact.aliases();
-        let mut found = BTreeMap::new();
+        let aliases = input.impact.aliases();
+        let mut by_name = BTreeMap::new();
         let mut add =
-            |window: &'a Packed, slot: &dyn for<'s> Fn(&'s mut Self) -> &'s mut Vec<Cells<'a>>| {
-                for cells in window.series().filter(|it| it.kind == kind) {
-                    let first = if kind == Kind::Backend {
+            |window: &'a PackedWindow,
+             slot: &dyn for<'s> Fn(&'s mut Self) -> &'s mut Vec<PackedSeries<'a>>| {
+                for packed in window.series().filter(|it| it.kind == kind) {
+                    let first = if kind == SeriesKind::Backend {
                         ""
                     } else {
-                        cells.first
+                        packed.first
                     };
-                    let alias = aliases.get(&(first, cells.second));
+                    let alias = aliases.get(&(first, packed.second));
                     for &first in [&first].into_iter().chain(alias) {
-                        let statistics = found.entry((first, cells.second));
-                        slot(statistics.or_insert_with(|| empty.clone())).push(cells);
+                        let statistics = by_name.entry((first, packed.second));
+                        slot(statistics.or_insert_with(|| empty.clone())).push(packed);
                     }
                 }
             };
-        for (at, interval) in case.intervals.iter().enumerate() {
-            add(&interval.old.all, &|it| &mut it.all[at].old);
-            add(&interval.new.all, &|it| &mut it.all[at].new);
-            add(&interval.old.warm, &|it| &mut it.warm[at].old);
-            add(&interval.new.warm, &|it| &mut it.warm[at].new);
+        for (index, interval) in input.intervals.iter().enumerate() {
+            add(&interval.old.all, &|it| &mut it.all[index].old);
+            add(&interval.new.all, &|it| &mut it.all[index].new);
+            add(&interval.old.warm, &|it| &mut it.warm[index].old);
+            add(&interval.new.warm, &|it| &mut it.warm[index].new);
         }
-        for (at, minute) in case.history.minutes.iter().enumerate() {
-            add(minute, &|it| &mut it.past[at]);
+        for (index, minute) in input.history.minutes.iter().enumerate() {
+            add(minute, &|it| &mut it.past[index]);
         }
-        add(&case.history.fleet, &|it| &mut it.fleet_past);
-        add(&case.history.switched, &|it| &mut it.switched_past);
-        if let Some(day) = &case.history.day {
+        add(&input.history.fleet, &|it| &mut it.fleet_past);
+        add(&input.history.switched, &|it| &mut it.switched_past);
+        if let Some(day) = &input.history.day {
             add(day, &|it| &mut it.day);
         }
-        found
+        by_name
     }
 
     /// Adds the baselines of a backend that this one replaces.
@@ -129,15 +130,15 @@ impl<'a> Statistics<'a> {
         self.all.iter().any(|it| !it.old.is_empty()) || self.past.iter().any(|it| !it.is_empty())
     }
 
-    pub fn series(&self, metric: Metric<'_>) -> Series {
+    pub fn series(&self, metric: ShareMetric<'_>) -> ShareSeries {
         self.series_of(&self.all, metric)
     }
 
     /// For a share of failures. The damage that a failed attempt has left on the switched nodes must not excuse the next one.
-    pub fn failure_series(&self, metric: Metric<'_>) -> Series {
+    pub fn failure_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
         let mut series = self.series(metric);
-        let last = series.past.iter().find(|it| it.all > 0);
-        let was_broken = last.is_some_and(|it| it.part() >= BROKEN_SHARE);
+        let last = series.past.iter().find(|it| it.total > 0);
+        let was_broken = last.is_some_and(|it| it.fraction() >= BROKEN_SHARE);
         if self.follows_failed_attempt && was_broken && series.was_above_peers() {
             (series.past, series.latest_past) = Default::default();
         }
@@ -145,41 +146,41 @@ impl<'a> Statistics<'a> {
     }
 
     /// Without the warm-up.
-    pub fn warm_series(&self, metric: Metric<'_>) -> Series {
+    pub fn warm_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
         self.series_of(&self.warm, metric)
     }
 
-    fn series_of(&self, intervals: &[Sides<'_>], metric: Metric<'_>) -> Series {
-        let share = |cells: &[Cells<'_>]| cells.iter().map(metric).sum::<Share>();
-        let pair = |it: &Sides<'_>| Pair {
+    fn series_of(&self, intervals: &[IntervalSeries<'_>], metric: ShareMetric<'_>) -> ShareSeries {
+        let share = |packed: &[PackedSeries<'_>]| packed.iter().map(metric).sum::<RequestShare>();
+        let pair = |it: &IntervalSeries<'_>| SharePair {
             old: share(&it.old),
             new: share(&it.new),
         };
-        let series = Series {
+        let series = ShareSeries {
             intervals: intervals.iter().map(pair).collect(),
             past: self.past.iter().map(|it| share(it)).collect(),
             latest_past: share(&self.switched_past),
             peers_past: share(&self.fleet_past) - share(&self.switched_past),
-            is_exception: self.spans_versions,
+            skip_pooling: self.spans_versions,
         };
         // A share that all nodes had may be that of an earlier version.
         if self.spans_versions && !series.was_above_peers() {
             let intervals = series.intervals;
-            return Series {
+            return ShareSeries {
                 intervals,
-                ..Series::default()
+                ..ShareSeries::default()
             };
         }
         series
     }
 
-    pub fn of_day(&self, metric: Metric<'_>) -> Share {
+    pub fn day_share(&self, metric: ShareMetric<'_>) -> RequestShare {
         self.day.iter().map(metric).sum()
     }
 
     /// Without the warm-up.
-    pub fn latencies(&self) -> Latencies {
-        Latencies {
+    pub fn latencies(&self) -> LatencyDistributions {
+        LatencyDistributions {
             new: merged(self.warm.iter().flat_map(|it| &it.new)),
             old: merged(self.warm.iter().flat_map(|it| &it.old)),
             past: merged(self.past.iter().flatten()),
@@ -187,60 +188,61 @@ impl<'a> Statistics<'a> {
     }
 
     /// The old nodes' latencies in the intervals with these indexes, without the warm-up.
-    pub fn old_latencies_in(&self, indexes: impl Iterator<Item = usize>) -> Merged {
+    pub fn old_latencies_in(&self, indexes: impl Iterator<Item = usize>) -> MergedSeries {
         merged(indexes.flat_map(|it| &self.warm[it].old))
     }
 
     /// The failures among the requests that missed a cache, which are told from hits by their latency.
-    pub fn failures_of_misses(&self, metric: Metric<'_>) -> MissFailures {
+    pub fn failures_of_misses(&self, metric: ShareMetric<'_>) -> CacheMissFailures {
         let old = self.all.iter().flat_map(|it| &it.old);
         let baselines: Vec<_> = old.chain(self.past.iter().flatten()).collect();
         let hit_ms = merged(baselines.iter().copied()).quantile(HIT_QUANTILE);
-        let among_misses = |cells: &[&Cells<'_>]| {
-            let share: Share = cells.iter().map(|it| metric(it)).sum();
-            let misses =
-                hit_ms.map_or(0, |it| slower_than_hits(&merged(cells.iter().copied()), it));
-            Share {
-                some: share.some,
-                all: misses.max(share.some),
+        let among_misses = |packed: &[&PackedSeries<'_>]| {
+            let share: RequestShare = packed.iter().map(|it| metric(it)).sum();
+            let misses = hit_ms.map_or(0, |it| {
+                slower_than_hits(&merged(packed.iter().copied()), it)
+            });
+            RequestShare {
+                count: share.count,
+                total: misses.max(share.count),
             }
         };
         let new: Vec<_> = self.all.iter().flat_map(|it| &it.new).collect();
-        MissFailures {
+        CacheMissFailures {
             baseline: among_misses(&baselines),
             new: among_misses(&new),
         }
     }
 
     /// The switched nodes' cache misses out of their requests, without the warm-up.
-    pub fn warm_misses(&self) -> Share {
-        let Latencies { new, mut old, past } = self.latencies();
+    pub fn warm_misses(&self) -> RequestShare {
+        let LatencyDistributions { new, mut old, past } = self.latencies();
         old.merge(&past);
-        Share {
-            some: slower_than_hits(&new, old.quantile(HIT_QUANTILE).unwrap_or(0.0)),
-            all: new.measured(),
+        RequestShare {
+            count: slower_than_hits(&new, old.quantile(HIT_QUANTILE).unwrap_or(0.0)),
+            total: new.latency_count(),
         }
     }
 
     pub fn new_requests(&self) -> u64 {
-        let cells = self.all.iter().flat_map(|it| &it.new);
-        cells.map(|it| count(it, |_| true)).sum()
+        let packed = self.all.iter().flat_map(|it| &it.new);
+        packed.map(|it| count_responses(it, |_| true)).sum()
     }
 
     /// Of the switched nodes, the old ones, and the past.
-    pub fn figures(&self) -> [Figures; 3] {
-        let Latencies { new, old, past } = self.latencies();
+    pub fn metrics(&self) -> [ResponseMetrics; 3] {
+        let LatencyDistributions { new, old, past } = self.latencies();
         [
-            figures(&merged(self.all.iter().flat_map(|it| &it.new)), &new),
-            figures(&merged(self.all.iter().flat_map(|it| &it.old)), &old),
-            figures(&past, &past),
+            metrics(&merged(self.all.iter().flat_map(|it| &it.new)), &new),
+            metrics(&merged(self.all.iter().flat_map(|it| &it.old)), &old),
+            metrics(&past, &past),
         ]
     }
 }
 
 /// The responses whose status is wanted.
-pub(super) fn count(cells: &Cells<'_>, is_wanted: impl Fn(u64) -> bool) -> u64 {
-    let statuses = cells
+pub(super) fn count_responses(packed: &PackedSeries<'_>, is_wanted: impl Fn(u64) -> bool) -> u64 {
+    let statuses = packed
         .counters()
         .filter(|it| it.0 < 1_000 && is_wanted(it.0));
     statuses.map(|it| it.1).sum()
@@ -250,29 +252,33 @@ pub(super) fn is_rejection(status: u64) -> bool {
     matches!(status, 401 | 403 | 429)
 }
 
-pub(in crate::rollout) fn total_requests(window: &Packed) -> u64 {
-    let totals = window.series().take_while(|it| it.kind == Kind::Total);
-    totals.map(|it| count(&it, |_| true)).sum()
+pub(in crate::rollout) fn total_requests(window: &PackedWindow) -> u64 {
+    let totals = window
+        .series()
+        .take_while(|it| it.kind == SeriesKind::Total);
+    totals.map(|it| count_responses(&it, |_| true)).sum()
 }
 
-pub(super) fn merged<'c, 'a: 'c>(series: impl IntoIterator<Item = &'c Cells<'a>>) -> Merged {
-    let mut sum = Merged::default();
+pub(super) fn merged<'c, 'a: 'c>(
+    series: impl IntoIterator<Item = &'c PackedSeries<'a>>,
+) -> MergedSeries {
+    let mut sum = MergedSeries::default();
     series.into_iter().for_each(|it| sum.add(it));
     sum
 }
 
 /// The requests that took several times as long as the fast ones.
-pub(super) fn cache_misses(latencies: &Merged) -> u64 {
+pub(super) fn cache_misses(latencies: &MergedSeries) -> u64 {
     slower_than_hits(latencies, latencies.quantile(HIT_QUANTILE).unwrap_or(0.0))
 }
 
-fn slower_than_hits(latencies: &Merged, hit_ms: f64) -> u64 {
-    latencies.measured() - latencies.cumulative(&[3.0 * hit_ms])[0]
+fn slower_than_hits(latencies: &MergedSeries, hit_ms: f64) -> u64 {
+    latencies.latency_count() - latencies.cumulative(&[3.0 * hit_ms])[0]
 }
 
-fn figures(all: &Merged, warm: &Merged) -> Figures {
+fn metrics(all: &MergedSeries, warm: &MergedSeries) -> ResponseMetrics {
     let rejections = all.statuses().filter(|it| is_rejection(it.0));
-    Figures {
+    ResponseMetrics {
         requests: all.requests(),
         errors: all.class(5),
         client_errors: all.class(4),

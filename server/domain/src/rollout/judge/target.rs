@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Case;
-use super::assessment::{MIN_BASELINE, Series};
-use super::statistics::{Metric, Statistics, count, is_rejection};
+use super::JudgeInput;
+use super::assessment::{MIN_BASELINE, ShareSeries};
+use super::statistics::{ShareMetric, TargetStatistics, count_responses, is_rejection};
 use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
-use crate::rollout::{EndpointImpact, FindingKind, Reason, Share, Subject};
-use crate::series::{Cells, Kind, NO_ROUTE};
+use crate::rollout::{EndpointImpact, FindingKind, FindingSubject, RequestShare, RolloutReason};
+use crate::series::{NO_ROUTE, PackedSeries, SeriesKind};
 
 /// From this increase of the rejected share on, the admitted requests are no longer those of the baselines.
-const MORE_REJECTIONS: f64 = 0.1;
+const MIN_REJECTION_INCREASE: f64 = 0.1;
 
 /// An endpoint or a backend that is judged.
-pub(super) struct Target<'a> {
-    pub subject: Subject,
-    pub statistics: Statistics<'a>,
+pub(super) struct JudgeTarget<'a> {
+    pub subject: FindingSubject,
+    pub statistics: TargetStatistics<'a>,
     pub impact: EndpointImpact,
     /// The path and method of the endpoint itself, or of the backend's callers that the change touches most.
     pub endpoints: Vec<(&'a str, &'a str)>,
@@ -32,30 +32,30 @@ pub(super) struct Target<'a> {
 /// The backends between which a change moves calls.
 pub(super) struct MovedCalls<'a> {
     /// Of all of them together, where each call counts on both sides whichever backend gets it.
-    pub statistics: Statistics<'a>,
+    pub statistics: TargetStatistics<'a>,
     /// Whether calls that do not move are among them.
     pub has_other_callers: bool,
 }
 
-impl<'a> Target<'a> {
+impl<'a> JudgeTarget<'a> {
     /// The endpoints that are not excluded, the busiest first.
-    pub fn endpoints(case: &Case<'a>) -> Vec<Self> {
-        let is_excused = |path: &str, method: &str| case.excuses_removal(path, method);
-        let retired = retired_endpoints(case);
-        let removed = case.impact.0.iter().filter(|it| it.1.is_removed);
-        let excused: Vec<_> = removed
-            .map(|((path, method), _)| is_excused(path, method))
+    pub fn endpoints(input: &JudgeInput<'a>) -> Vec<Self> {
+        let is_declared = |path: &str, method: &str| input.is_removal_declared(path, method);
+        let retired = retired_endpoints(input);
+        let removed = input.impact.0.iter().filter(|it| it.1.is_removed);
+        let declared: Vec<_> = removed
+            .map(|((path, method), _)| is_declared(path, method))
             .collect();
         // The requests of a removed endpoint may be among those that have no series of their own.
-        let excuses_nameless = !excused.is_empty() && !excused.contains(&false);
-        let all = Statistics::collect(case, Kind::Endpoint).into_iter();
+        let skips_unnamed = !declared.is_empty() && !declared.contains(&false);
+        let all = TargetStatistics::collect(input, SeriesKind::Endpoint).into_iter();
         let targets = all.filter_map(|((path, method), statistics)| {
-            let impact = case.impact.of(path, method);
-            let is_skipped = (impact.is_removed && is_excused(path, method))
-                || (path.starts_with('(') && path != NO_ROUTE && excuses_nameless)
-                || case.excludes(path, method);
+            let impact = input.impact.for_endpoint(path, method);
+            let is_skipped = (impact.is_removed && is_declared(path, method))
+                || (path.starts_with('(') && path != NO_ROUTE && skips_unnamed)
+                || input.excludes(path, method);
             (!is_skipped).then(|| Self {
-                subject: Subject::Endpoint {
+                subject: FindingSubject::Endpoint {
                     method: method.into(),
                     path: path.into(),
                 },
@@ -72,7 +72,7 @@ impl<'a> Target<'a> {
                 moved_calls: None,
                 retired: (retired
                     .iter()
-                    .filter(|it| it.wider == path && it.method == method))
+                    .filter(|it| it.fallback_path == path && it.method == method))
                 .map(|it| it.path.to_owned())
                 .collect(),
             })
@@ -89,15 +89,19 @@ impl<'a> Target<'a> {
     }
 
     /// The backends, without those whose failures belong to excluded endpoints.
-    pub fn backends(case: &Case<'a>) -> Vec<Self> {
-        let (callers, retired) = (case.impact.callers(), retired_endpoints(case));
-        let all = Statistics::collect(case, Kind::Backend);
+    pub fn backends(input: &JudgeInput<'a>) -> Vec<Self> {
+        let (callers, retired) = (input.impact.callers(), retired_endpoints(input));
+        let all = TargetStatistics::collect(input, SeriesKind::Backend);
         let by_key = all.iter().map(|(name, it)| (backend_key(name.1), it));
         let by_key: BTreeMap<_, _> = by_key.collect();
         let targets = all.iter().map(|(&(_, pattern), statistics)| {
             let endpoints = callers.get(&backend_key(pattern));
             let endpoints = endpoints.cloned().unwrap_or_default();
-            let impacts = || endpoints.iter().map(|it| case.impact.of(it.0, it.1));
+            let impacts = || {
+                endpoints
+                    .iter()
+                    .map(|it| input.impact.for_endpoint(it.0, it.1))
+            };
             let moved = moved_backends(pattern, impacts());
             let moved_calls = (!moved.is_empty()).then(|| {
                 let mut statistics = statistics.clone();
@@ -128,8 +132,9 @@ impl<'a> Target<'a> {
             };
             let retired = retired
                 .iter()
-                .filter(|it| endpoints.contains(&(it.wider, it.method)));
-            let retired = retired.flat_map(|it| &case.impact.of(it.path, it.method).backends);
+                .filter(|it| endpoints.contains(&(it.fallback_path, it.method)));
+            let retired =
+                retired.flat_map(|it| &input.impact.for_endpoint(it.path, it.method).backends);
             let retired = retired
                 .map(|it| backend_key(it))
                 .filter(|it| *it != backend_key(pattern));
@@ -138,14 +143,14 @@ impl<'a> Target<'a> {
                 is_shared: is_shared(&endpoints),
                 moved_calls,
                 rejects_more: false,
-                subject: Subject::Backend(pattern.into()),
+                subject: FindingSubject::Backend(pattern.into()),
                 statistics,
                 impact,
-                endpoints: most_changed(case, endpoints),
+                endpoints: most_changed(input, endpoints),
             }
         });
         let judged =
-            targets.filter(|it| !it.is_excused(|path, method| case.excludes(path, method)));
+            targets.filter(|it| !it.is_exempt(|path, method| input.excludes(path, method)));
         judged.collect()
     }
 
@@ -155,18 +160,18 @@ impl<'a> Target<'a> {
     /// route that gets them. So they count as failures in its baselines too.
     ///
     /// Requests that a new check or limit rejects may all have succeeded before. Failures then count out of all requests.
-    pub fn failures(&self, metric: Metric<'_>) -> Series {
-        self.statistics.failure_series(&|cells| {
-            let mut share = metric(cells);
-            let is_retired = |name: &String| match cells.kind {
-                Kind::Backend => *name == backend_key(cells.second),
-                _ => name == cells.first,
+    pub fn failures(&self, metric: ShareMetric<'_>) -> ShareSeries {
+        self.statistics.failure_series(&|packed| {
+            let mut share = metric(packed);
+            let is_retired = |name: &String| match packed.kind {
+                SeriesKind::Backend => *name == backend_key(packed.second),
+                _ => name == packed.first,
             };
             if self.retired.iter().any(is_retired) {
-                share.some = share.all;
+                share.count = share.total;
             }
             if self.rejects_more {
-                share.all = count(cells, |_| true);
+                share.total = count_responses(packed, |_| true);
             }
             share
         })
@@ -174,13 +179,16 @@ impl<'a> Target<'a> {
 
     /// Whether it stands for the requests that match no endpoint.
     pub fn is_unrouted(&self) -> bool {
-        matches!(&self.subject, Subject::Endpoint { path, .. } if path == NO_ROUTE)
+        matches!(&self.subject, FindingSubject::Endpoint { path, .. } if path == NO_ROUTE)
     }
 
     /// Whether the callers of this backend respond with its statuses. A 404 then counts as a failed call with `return_error_code`
     /// and not with `no-op`, although clients get the same response.
-    pub fn is_mirrored_by_callers(&self, case: &Case<'_>) -> bool {
-        let callers = self.endpoints.iter().map(|it| case.impact.of(it.0, it.1));
+    pub fn is_mirrored_by_callers(&self, input: &JudgeInput<'_>) -> bool {
+        let callers = self
+            .endpoints
+            .iter()
+            .map(|it| input.impact.for_endpoint(it.0, it.1));
         let mut callers = callers.filter(|it| !it.is_removed).peekable();
         callers.peek().is_some() && callers.all(|it| it.mirrors_backend_status)
     }
@@ -190,46 +198,46 @@ impl<'a> Target<'a> {
     }
 
     /// A backend's calls are not counted by caller. So one caller's excuse must not cover a change to another.
-    fn is_excused(&self, excuses: impl Fn(&str, &str) -> bool) -> bool {
-        let mut excused = self.endpoints.iter().map(|it| excuses(it.0, it.1));
+    fn is_exempt(&self, exempts: impl Fn(&str, &str) -> bool) -> bool {
+        let mut exempt = self.endpoints.iter().map(|it| exempts(it.0, it.1));
         if self.impact.is_changed {
-            !self.endpoints.is_empty() && excused.all(|it| it)
+            !self.endpoints.is_empty() && exempt.all(|it| it)
         } else {
-            excused.any(|it| it)
+            exempt.any(|it| it)
         }
     }
 
     /// Whether such a finding was declared or accepted, for the target itself or for the endpoints that call it.
-    pub fn is_expected(&self, case: &Case<'_>, kind: FindingKind) -> bool {
-        let accepted = case.rollout.accepted.iter();
-        let accepted = accepted.filter(|it| it.finding() == Some(kind));
-        let accepted: Vec<_> = accepted.filter_map(Reason::subject).collect();
-        let covers_target = |of: &&Subject| match of {
+    pub fn is_expected(&self, input: &JudgeInput<'_>, kind: FindingKind) -> bool {
+        let accepted = input.rollout.accepted.iter();
+        let accepted = accepted.filter(|it| it.finding_kind() == Some(kind));
+        let accepted: Vec<_> = accepted.filter_map(RolloutReason::subject).collect();
+        let covers_target = |subject: &&FindingSubject| match subject {
             // The callers of a backend are unknown if the documents could not be read.
-            Subject::Endpoint { .. } => self.endpoints.is_empty(),
-            Subject::AllEndpoints => matches!(self.subject, Subject::Backend(_)),
-            Subject::AllBackends | Subject::Backend(_) => **of == self.subject,
+            FindingSubject::Endpoint { .. } => self.endpoints.is_empty(),
+            FindingSubject::AllEndpoints => matches!(self.subject, FindingSubject::Backend(_)),
+            FindingSubject::AllBackends | FindingSubject::Backend(_) => **subject == self.subject,
         };
         let is_named = |path: &str, method: &str| {
             let (path, method) = (path.to_owned(), method.to_owned());
-            case.options.expects_by_name(kind, &method, &path)
-                || accepted.contains(&&Subject::Endpoint { method, path })
+            input.options.expects_by_name(kind, &method, &path)
+                || accepted.contains(&&FindingSubject::Endpoint { method, path })
         };
         // A declaration for all endpoints must not excuse a mistyped path.
-        (case.options.expects(kind, None) && !self.impact.is_removed)
+        (input.options.expects(kind, None) && !self.impact.is_removed)
             || accepted.iter().any(covers_target)
-            || self.is_excused(is_named)
+            || self.is_exempt(is_named)
     }
 }
 
-fn rejects_more(statistics: &Statistics<'_>) -> bool {
-    let series = statistics.series(&|cells: &Cells<'_>| Share {
-        some: count(cells, is_rejection),
-        all: count(cells, |_| true),
+fn rejects_more(statistics: &TargetStatistics<'_>) -> bool {
+    let series = statistics.series(&|packed: &PackedSeries<'_>| RequestShare {
+        count: count_responses(packed, is_rejection),
+        total: count_responses(packed, |_| true),
     });
     let baselines = [series.old_total(), series.past_total()].into_iter();
-    let mut baselines = baselines.filter(|it| it.all >= MIN_BASELINE);
-    baselines.any(|it| series.new_total().part() >= it.part() + MORE_REJECTIONS)
+    let mut baselines = baselines.filter(|it| it.total >= MIN_BASELINE);
+    baselines.any(|it| series.new_total().fraction() >= it.fraction() + MIN_REJECTION_INCREASE)
 }
 
 fn is_shared(callers: &[(&str, &str)]) -> bool {
@@ -254,30 +262,34 @@ fn moved_backends<'i>(
 struct RetiredEndpoint<'a> {
     path: &'a str,
     method: &'a str,
-    wider: &'a str,
+    fallback_path: &'a str,
 }
 
-fn retired_endpoints<'a>(case: &Case<'a>) -> Vec<RetiredEndpoint<'a>> {
-    let retired = case.impact.0.iter().filter_map(|((path, method), impact)| {
-        let wider = impact.also_counts_for.as_deref()?;
-        let is_retired =
-            impact.is_removed && !impact.is_replaced && case.excuses_removal(path, method);
-        is_retired.then_some(RetiredEndpoint {
-            path,
-            method,
-            wider,
-        })
-    });
+fn retired_endpoints<'a>(input: &JudgeInput<'a>) -> Vec<RetiredEndpoint<'a>> {
+    let retired = input
+        .impact
+        .0
+        .iter()
+        .filter_map(|((path, method), impact)| {
+            let fallback_path = impact.alias_path.as_deref()?;
+            let is_retired =
+                impact.is_removed && !impact.is_replaced && input.is_removal_declared(path, method);
+            is_retired.then_some(RetiredEndpoint {
+                path,
+                method,
+                fallback_path,
+            })
+        });
     retired.collect()
 }
 
 /// The callers that would be the cause if a backend began to fail: those with other backends, else the changed ones, else all.
 fn most_changed<'a>(
-    case: &Case<'_>,
+    input: &JudgeInput<'_>,
     mut callers: Vec<(&'a str, &'a str)>,
 ) -> Vec<(&'a str, &'a str)> {
     let rank = |(path, method): &(&str, &str)| {
-        let impact = case.impact.of(path, method);
+        let impact = input.impact.for_endpoint(path, method);
         (
             impact.backends_changed && !impact.is_removed,
             impact.is_changed,

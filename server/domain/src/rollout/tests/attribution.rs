@@ -1,28 +1,30 @@
 //! Whether failures are put down to the version, to its clients, or to its backends.
 
-use super::excuses::{CHANGED, UNCHANGED, WITH_OTHER_BACKENDS, outcome, sharing_a_backend};
+use super::exemptions::{CHANGED, UNCHANGED, WITH_OTHER_BACKENDS, final_phase, sharing_a_backend};
 use super::*;
 
 #[test]
 fn requests_without_a_route_count_only_if_a_removed_endpoint_had_clients() {
-    for (requests, phase) in [(0, Phase::Complete), (100, Phase::RolledBack)] {
+    for (requests, phase) in [(0, RolloutPhase::Complete), (100, RolloutPhase::RolledBack)] {
         let mut impact = sharing_a_backend([CHANGED, CHANGED]);
         let users = impact.0.entry(("/users".into(), "GET".into()));
         users.or_default().is_removed = true;
         let unrouted = ("(no route)".into(), String::new());
         impact.0.insert(unrouted, EndpointImpact::default());
-        let mut before = Traffic::of(&[("/orders", 200, 200), ("/users", 200, requests)]);
-        before.answers.retain(|it| it.2 > 0);
-        let after = Traffic::of(&[
+        let mut before = TestTraffic::new(&[("/orders", 200, 200), ("/users", 200, requests)]);
+        before.responses.retain(|it| it.2 > 0);
+        let after = TestTraffic::new(&[
             ("/orders", 200, 200),
             ("(no route)", 404, 100),
             ("(no route)", 400, 50),
         ]);
         // A single node has no peers whose clients would show the removal.
-        let mut world = World::new(1, Some(canary_of_one()));
+        let mut world = TestFleet::new(1, Some(canary_of_one()));
         world.impact = impact;
         world.run(180, |_| before.clone());
-        world.publish(2, How::default()).expect("published");
+        world
+            .publish(2, RolloutOptions::default())
+            .expect("published");
         world.run(300, |_| after.clone());
         assert_eq!(world.rollout().phase, phase, "{}", world.reason());
     }
@@ -30,94 +32,118 @@ fn requests_without_a_route_count_only_if_a_removed_endpoint_had_clients() {
 
 #[test]
 fn an_endpoint_that_gave_404_may_have_its_backend_s_usual_errors_once_it_is_repaired() {
-    for (errors, phase) in [(10, Phase::Complete), (150, Phase::RolledBack)] {
-        let before = Traffic::of(&[("/orders", 404, 200)]);
-        let after = Traffic::of(&[("/orders", 200, 200 - errors), ("/orders", 500, errors)]);
+    for (errors, phase) in [
+        (10, RolloutPhase::Complete),
+        (150, RolloutPhase::RolledBack),
+    ] {
+        let before = TestTraffic::new(&[("/orders", 404, 200)]);
+        let after = TestTraffic::new(&[("/orders", 200, 200 - errors), ("/orders", 500, errors)]);
         let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
-        let found = outcome(impact, JudgeOptions::default(), [before, after]);
-        assert_eq!(found, phase, "{errors}");
+        let actual = final_phase(impact, JudgeOptions::default(), [before, after]);
+        assert_eq!(actual, phase, "{errors}");
     }
 }
 
 #[test]
 fn an_added_endpoint_is_judged_after_an_outage_and_not_by_it() {
-    for (status_after, phase) in [(200, Phase::Complete), (500, Phase::RolledBack)] {
+    for (status_after, phase) in [
+        (200, RolloutPhase::Complete),
+        (500, RolloutPhase::RolledBack),
+    ] {
         let traffic = |orders, users| {
             move |version: u64| {
-                Traffic::of(&[("/orders", orders, 200), ("/users", users, 50)][..version as usize])
+                TestTraffic::new(
+                    &[("/orders", orders, 200), ("/users", users, 50)][..version as usize],
+                )
             }
         };
-        let mut world = World::new(3, Some(canary_of_one()));
+        let mut world = TestFleet::new(3, Some(canary_of_one()));
         world.impact = sharing_a_backend([UNCHANGED, CHANGED]);
         let users = world.impact.0.entry(("/users".into(), "GET".into()));
         users.or_default().is_added = true;
         world.run(180, traffic(200, 200));
-        world.publish(2, How::default()).expect("published");
+        world
+            .publish(2, RolloutOptions::default())
+            .expect("published");
         world.run(120, traffic(500, 500));
-        assert_ne!(world.rollout().phase, Phase::RolledBack);
+        assert_ne!(world.rollout().phase, RolloutPhase::RolledBack);
         world.run(400, traffic(200, status_after));
         assert_eq!(world.rollout().phase, phase, "{}", world.reason());
     }
 }
 
 #[test]
-fn a_scanner_on_the_canary_is_told_from_a_fault_by_the_successes_that_remain() {
+fn a_scanner_on_the_canary_is_distinguished_from_a_fault_by_the_remaining_successes() {
     for (change, status, successes, phase) in [
-        (UNCHANGED, 500, 200, Phase::Complete),
-        (UNCHANGED, 500, 100, Phase::RolledBack),
-        (CHANGED, 404, 200, Phase::Complete),
-        (CHANGED, 404, 100, Phase::RolledBack),
-        (CHANGED, 500, 200, Phase::RolledBack),
-        (WITH_OTHER_BACKENDS, 404, 200, Phase::RolledBack),
+        (UNCHANGED, 500, 200, RolloutPhase::Complete),
+        (UNCHANGED, 500, 100, RolloutPhase::RolledBack),
+        (CHANGED, 404, 200, RolloutPhase::Complete),
+        (CHANGED, 404, 100, RolloutPhase::RolledBack),
+        (CHANGED, 500, 200, RolloutPhase::RolledBack),
+        (WITH_OTHER_BACKENDS, 404, 200, RolloutPhase::RolledBack),
     ] {
         let mut impact = sharing_a_backend([change, UNCHANGED]);
         impact
             .0
             .values_mut()
             .for_each(|it| it.limit_changed = false);
-        let before = Traffic::of(&[("/orders", 200, 200)]);
-        let after = Traffic {
+        let before = TestTraffic::new(&[("/orders", 200, 200)]);
+        let after = TestTraffic {
             backend_errors: if status == 500 { 100 } else { 0 },
-            ..Traffic::of(&[("/orders", 200, successes), ("/orders", status, 100)])
+            ..TestTraffic::new(&[("/orders", 200, successes), ("/orders", status, 100)])
         };
-        let found = outcome(impact, JudgeOptions::default(), [before, after]);
-        assert_eq!(found, phase, "{change:?}, {status}, {successes}");
+        let actual = final_phase(impact, JudgeOptions::default(), [before, after]);
+        assert_eq!(actual, phase, "{change:?}, {status}, {successes}");
     }
 }
 
 #[test]
 fn an_added_endpoint_fails_if_its_clients_give_up_and_not_if_they_find_nothing() {
-    for (status, phase) in [(499, Phase::RolledBack), (404, Phase::Complete)] {
+    for (status, phase) in [
+        (499, RolloutPhase::RolledBack),
+        (404, RolloutPhase::Complete),
+    ] {
         let mut impact = sharing_a_backend([UNCHANGED, CHANGED]);
         let users = impact.0.entry(("/users".into(), "GET".into()));
         users.or_default().is_added = true;
         let responses = [("/orders", 200, 200), ("/users", status, 50)];
-        let traffic = [Traffic::of(&responses[..1]), Traffic::of(&responses)];
-        assert_eq!(outcome(impact, JudgeOptions::default(), traffic), phase);
+        let traffic = [
+            TestTraffic::new(&responses[..1]),
+            TestTraffic::new(&responses),
+        ];
+        assert_eq!(final_phase(impact, JudgeOptions::default(), traffic), phase);
     }
 }
 
 #[test]
 fn a_declared_token_check_does_not_excuse_a_wrong_path_behind_it() {
-    for (status, phase) in [(404, Phase::RolledBack), (200, Phase::Complete)] {
-        let before = Traffic::of(&[("/orders", 200, 200)]);
-        let after = Traffic::of(&[("/orders", 401, 100), ("/orders", status, 100)]);
+    for (status, phase) in [
+        (404, RolloutPhase::RolledBack),
+        (200, RolloutPhase::Complete),
+    ] {
+        let before = TestTraffic::new(&[("/orders", 200, 200)]);
+        let after = TestTraffic::new(&[("/orders", 401, 100), ("/orders", status, 100)]);
         let impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
-        let found = outcome(impact, expecting("client-errors:/orders"), [before, after]);
-        assert_eq!(found, phase);
+        let actual = final_phase(impact, expecting("client-errors:/orders"), [before, after]);
+        assert_eq!(actual, phase);
     }
 }
 
 #[test]
 fn a_changed_backend_waits_for_the_end_of_an_outage_that_began_before_the_rollout() {
-    let traffic = |status| Traffic::of(&[("/orders", status, 20), ("/users", 200, 500)]);
-    for (status_after, phase) in [(200, Phase::Complete), (500, Phase::RolledBack)] {
+    let traffic = |status| TestTraffic::new(&[("/orders", status, 20), ("/users", 200, 500)]);
+    for (status_after, phase) in [
+        (200, RolloutPhase::Complete),
+        (500, RolloutPhase::RolledBack),
+    ] {
         for seconds in [20, 90] {
-            let mut world = World::new(3, Some(canary_of_one()));
+            let mut world = TestFleet::new(3, Some(canary_of_one()));
             world.impact = sharing_a_backend([WITH_OTHER_BACKENDS, UNCHANGED]);
             world.run(600, |_| traffic(200));
             world.run(seconds, |_| traffic(500));
-            world.publish(2, How::default()).expect("published");
+            world
+                .publish(2, RolloutOptions::default())
+                .expect("published");
             world.run(200, |_| traffic(500));
             assert_eq!(world.serving(), [2, 1, 1], "{seconds} s");
             world.run(400, |version| {
@@ -130,20 +156,24 @@ fn a_changed_backend_waits_for_the_end_of_an_outage_that_began_before_the_rollou
 
 #[test]
 fn a_new_leader_knows_the_canary_s_past_although_the_last_rollout_was_in_the_same_minute() {
-    let traffic = |at, _| {
-        Traffic::of(&[
+    let traffic = |index, _| {
+        TestTraffic::new(&[
             ("/orders", 200, 150),
-            ("/orders", if at == 0 { 401 } else { 204 }, 50),
+            ("/orders", if index == 0 { 401 } else { 204 }, 50),
         ])
     };
-    let mut world = World::new(3, Some(canary_of_one()));
+    let mut world = TestFleet::new(3, Some(canary_of_one()));
     world.run_each(180, traffic);
-    world.publish(2, How::default()).expect("published");
-    while world.rollout().is_under_way() {
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    while world.rollout().is_in_progress() {
         world.run_each(10, traffic);
     }
     world.run_each(40, traffic);
-    world.publish(3, How::default()).expect("published");
+    world
+        .publish(3, RolloutOptions::default())
+        .expect("published");
     world.run_each(20, traffic);
     world.fail_over();
     world.run_each(300, traffic);
@@ -153,15 +183,18 @@ fn a_new_leader_knows_the_canary_s_past_although_the_last_rollout_was_in_the_sam
 #[test]
 fn a_canary_that_stays_broken_after_a_failed_attempt_does_not_pass_the_next() {
     for status in [401, 500] {
-        let broken = |at, _| Traffic::of(&[("/orders", if at == 0 { status } else { 200 }, 200)]);
-        let mut world = World::new(3, Some(canary_of_one()));
-        world.run(180, |_| Traffic::of(&[("/orders", 200, 200)]));
+        let broken =
+            |index, _| TestTraffic::new(&[("/orders", if index == 0 { status } else { 200 }, 200)]);
+        let mut world = TestFleet::new(3, Some(canary_of_one()));
+        world.run(180, |_| TestTraffic::new(&[("/orders", 200, 200)]));
         for content in [2, 3] {
-            world.publish(content, How::default()).expect("published");
+            world
+                .publish(content, RolloutOptions::default())
+                .expect("published");
             world.run_each(300, broken);
             assert_eq!(
                 world.rollout().phase,
-                Phase::RolledBack,
+                RolloutPhase::RolledBack,
                 "{status}, v{content}"
             );
         }
@@ -170,10 +203,14 @@ fn a_canary_that_stays_broken_after_a_failed_attempt_does_not_pass_the_next() {
 
 #[test]
 fn a_probe_that_failed_while_a_node_started_does_not_excuse_a_lost_health_path() {
-    let before = Traffic::of(&[("/orders", 200, 200), ("(no route)", 503, 1)]);
-    let after = Traffic::of(&[("/orders", 200, 200), ("(no route)", 404, 50)]);
-    let found = outcome(Impact::default(), JudgeOptions::default(), [before, after]);
-    assert_eq!(found, Phase::RolledBack);
+    let before = TestTraffic::new(&[("/orders", 200, 200), ("(no route)", 503, 1)]);
+    let after = TestTraffic::new(&[("/orders", 200, 200), ("(no route)", 404, 50)]);
+    let actual = final_phase(
+        ChangeImpact::default(),
+        JudgeOptions::default(),
+        [before, after],
+    );
+    assert_eq!(actual, RolloutPhase::RolledBack);
 }
 
 #[test]
@@ -182,25 +219,27 @@ fn fast_rejections_that_attract_more_requests_count_if_forwarding_has_changed() 
     for endpoint in impact.0.values_mut() {
         (endpoint.limit_changed, endpoint.forwarding_changed) = (false, true);
     }
-    let before = Traffic::of(&[("/orders", 200, 200)]);
-    let after = Traffic::of(&[("/orders", 200, 200), ("/orders", 401, 100)]);
-    let phase = outcome(impact, JudgeOptions::default(), [before, after]);
-    assert_eq!(phase, Phase::RolledBack);
+    let before = TestTraffic::new(&[("/orders", 200, 200)]);
+    let after = TestTraffic::new(&[("/orders", 200, 200), ("/orders", 401, 100)]);
+    let phase = final_phase(impact, JudgeOptions::default(), [before, after]);
+    assert_eq!(phase, RolloutPhase::RolledBack);
 }
 
 #[test]
 fn a_short_stall_of_the_backend_neither_hides_a_slow_tail_nor_counts_as_one() {
-    let traffic = |slow: u64| Traffic {
-        answers: vec![
+    let traffic = |slow: u64| TestTraffic {
+        responses: vec![
             ("/orders", 200, 200 - slow, 10.0),
             ("/orders", 201, slow, 2_000.0),
         ],
-        ..Traffic::good()
+        ..TestTraffic::healthy()
     };
-    for (slow, phase) in [(0, Phase::Complete), (14, Phase::RolledBack)] {
-        let mut world = World::new(3, Some(canary_of_one()));
+    for (slow, phase) in [(0, RolloutPhase::Complete), (14, RolloutPhase::RolledBack)] {
+        let mut world = TestFleet::new(3, Some(canary_of_one()));
         world.run(180, |_| traffic(0));
-        world.publish(2, How::default()).expect("published");
+        world
+            .publish(2, RolloutOptions::default())
+            .expect("published");
         world.run(20, |version| traffic(slow * (version - 1)));
         world.run(10, |_| traffic(120));
         world.run(300, |version| traffic(slow * (version - 1)));

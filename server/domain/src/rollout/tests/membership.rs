@@ -3,27 +3,29 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{LifeCycleSettings, Observation, plan_life_cycle};
+use crate::{LifeCycleSettings, NodeLiveness, plan_life_cycle};
 
-fn with_approval() -> Policy {
-    Policy {
+fn with_approval() -> RolloutPolicy {
+    RolloutPolicy {
         approval: Some(true),
         ..canary_of_one()
     }
 }
 
-impl World {
+impl TestFleet {
     /// Pods that serve v1, with a rollout of v2 in its first window.
-    fn of_pods(pods: usize, policy: Policy) -> Self {
+    fn with_pods(pods: usize, policy: RolloutPolicy) -> Self {
         let mut world = Self::new(0, Some(policy));
         (0..pods).for_each(|number| world.join(FIRST_POD + number));
-        world.run_well(20);
-        world.publish(2, How::default()).expect("published");
-        world.run_well(20);
+        world.run_healthy(20);
+        world
+            .publish(2, RolloutOptions::default())
+            .expect("published");
+        world.run_healthy(20);
         world
     }
 
-    fn switched(&self) -> usize {
+    fn switched_count(&self) -> usize {
         self.serving().iter().filter(|it| **it == 2).count()
     }
 
@@ -37,37 +39,37 @@ impl World {
 #[test]
 fn a_rolling_restart_skips_neither_window_nor_approval() {
     for surges in [true, false] {
-        let mut world = World::of_pods(3, with_approval());
+        let mut world = TestFleet::with_pods(3, with_approval());
         for number in FIRST_POD..FIRST_POD + 3 {
             if surges {
                 world.join(number + 10);
-                world.run_well(10);
+                world.run_healthy(10);
                 world.stop(number);
             } else {
                 world.stop(number);
-                world.run_well(10);
+                world.run_healthy(10);
                 world.join(number + 10);
             }
             world.settle();
             assert_eq!(
-                (world.rollout().phase, world.switched()),
-                (Phase::Verifying, 1)
+                (world.rollout().phase, world.switched_count()),
+                (RolloutPhase::Verifying, 1)
             );
         }
-        world.run_well(600);
-        assert_eq!(world.rollout().phase, Phase::AwaitingApproval);
+        world.run_healthy(600);
+        assert_eq!(world.rollout().phase, RolloutPhase::AwaitingApproval);
         world.stop(world.canary());
-        world.run_well(30);
+        world.run_healthy(30);
         assert_eq!(
-            (world.rollout().phase, world.switched()),
-            (Phase::Verifying, 1)
+            (world.rollout().phase, world.switched_count()),
+            (RolloutPhase::Verifying, 1)
         );
-        world.run_well(40);
-        world.steer(Action::Approve).expect("approved");
+        world.run_healthy(40);
+        world.steer(RolloutAction::Approve).expect("approved");
         world.settle();
         assert_eq!(
             (world.rollout().phase, world.serving()),
-            (Phase::Complete, vec![2, 2])
+            (RolloutPhase::Complete, vec![2, 2])
         );
         world.fail_over();
     }
@@ -76,68 +78,71 @@ fn a_rolling_restart_skips_neither_window_nor_approval() {
 #[test]
 fn a_rollout_waits_while_the_fleet_has_no_node_and_plans_for_those_that_come() {
     for pods in [0, 3] {
-        let mut world = World::of_pods(pods, with_approval());
+        let mut world = TestFleet::with_pods(pods, with_approval());
         (0..pods).for_each(|number| world.stop(FIRST_POD + number));
-        world.run_well(1_800);
-        assert!(world.rollout().is_under_way());
+        world.run_healthy(1_800);
+        assert!(world.rollout().is_in_progress());
         (10..13).for_each(|number| world.join(FIRST_POD + number));
-        world.run_well(120);
+        world.run_healthy(120);
         assert_eq!(
-            (world.rollout().phase, world.switched()),
-            (Phase::AwaitingApproval, 1)
+            (world.rollout().phase, world.switched_count()),
+            (RolloutPhase::AwaitingApproval, 1)
         );
     }
 }
 
 #[test]
 fn nodes_that_join_during_the_window_are_the_canarys_baseline() {
-    let mut world = World::of_pods(0, canary_of_one());
+    let mut world = TestFleet::with_pods(0, canary_of_one());
     world.join(FIRST_POD);
-    world.run_well(10);
+    world.run_healthy(10);
     world.join(FIRST_POD + 1);
     world.run(40, |version| {
         let errors = if version == 2 { 200 } else { 0 };
-        Traffic::of(&[("/orders", 200, 1_000), ("/orders", 500, errors)])
+        TestTraffic::new(&[("/orders", 200, 1_000), ("/orders", 500, errors)])
     });
-    assert_eq!(world.rollout().phase, Phase::RolledBack);
+    assert_eq!(world.rollout().phase, RolloutPhase::RolledBack);
 }
 
 #[test]
 fn a_killed_canary_fails_the_version_and_a_drained_one_is_replaced() {
-    let twelve = Policy {
-        canary: Some(Canary::Size(Amount::Nodes(12))),
+    let twelve = RolloutPolicy {
+        canary: Some(CanarySelector::Size(NodeAmount::Nodes(12))),
         ..canary_of_one()
     };
-    let mut world = World::of_pods(20, twelve);
+    let mut world = TestFleet::with_pods(20, twelve);
     world.set_state(world.canary(), NodeState::Unreachable);
-    world.run_well(20);
-    assert!(matches!(world.rollout().reason, Some(Reason::Lost { .. })));
+    world.run_healthy(20);
+    assert!(matches!(
+        world.rollout().reason,
+        Some(RolloutReason::Lost { .. })
+    ));
 
-    let mut world = World::of_pods(3, canary_of_one());
+    let mut world = TestFleet::with_pods(3, canary_of_one());
     let drained = world.canary();
-    world.done(Command::DrainNode {
+    world.apply_ok(Command::DrainNode {
         node_id: id(drained),
         draining: true,
         by: "maria".into(),
     });
     world.settle();
-    assert!(world.canary() != drained && world.switched() == 1);
-    world.run_well(80);
+    assert!(world.canary() != drained && world.switched_count() == 1);
+    world.run_healthy(80);
     assert_eq!(
-        (world.rollout().phase, world.switched()),
-        (Phase::Complete, 3)
+        (world.rollout().phase, world.switched_count()),
+        (RolloutPhase::Complete, 3)
     );
 }
 
 #[test]
 fn a_node_that_joins_prepares_before_it_switches() {
-    let mut world = World::of_pods(2, canary_of_one());
+    let mut world = TestFleet::with_pods(2, canary_of_one());
     let late = FIRST_POD + 10;
     world.join(late);
     world
-        .unprepared
+        .prepare_errors
         .insert(id(late), "a secret is missing".into());
-    world.run_well(80);
+    world.run_healthy(80);
     assert!(
         world.reason().contains("a secret is missing"),
         "{}",
@@ -148,14 +153,14 @@ fn a_node_that_joins_prepares_before_it_switches() {
 
 #[test]
 fn a_killed_pod_is_removed_after_the_grace_period() {
-    let mut world = World::new(1, None);
+    let mut world = TestFleet::new(1, None);
     world.join(FIRST_POD);
     for number in [0, FIRST_POD] {
         world.set_state(number, NodeState::Unreachable);
     }
-    let silent = Observation {
+    let silent = NodeLiveness {
         silent_ms: 60_000,
-        ..Observation::default()
+        ..NodeLiveness::default()
     };
     let observed = [(id(0), silent), (id(FIRST_POD), silent)].into();
     world.now += 60_000;
@@ -165,7 +170,7 @@ fn a_killed_pod_is_removed_after_the_grace_period() {
         world.now,
         &LifeCycleSettings::default(),
     ) {
-        world.done(step);
+        world.apply_ok(step);
     }
     let states: Vec<_> = world.state.nodes().map(|it| it.state).collect();
     assert_eq!(states, [NodeState::Down, NodeState::Removed]);
@@ -173,7 +178,7 @@ fn a_killed_pod_is_removed_after_the_grace_period() {
 
 #[test]
 fn five_thousand_replacements_leave_the_nodes_and_the_audit_trail_flat() {
-    let mut world = World::of_pods(3, with_approval());
+    let mut world = TestFleet::with_pods(3, with_approval());
     let audited = world.state.audit.len();
     let mut sizes = Vec::new();
     for number in FIRST_POD..FIRST_POD + 5_000 {
@@ -183,7 +188,7 @@ fn five_thousand_replacements_leave_the_nodes_and_the_audit_trail_flat() {
         world.now += 1_000;
         world.settle();
         if number % 60 == 0 {
-            world.done(Command::Tick);
+            world.apply_ok(Command::Tick);
             let rollout = world.rollout();
             let slots: usize = rollout.batches.iter().map(|it| it.members.len()).sum();
             let orders = world.state.orders[&fleet()].nodes.len();
@@ -206,24 +211,24 @@ proptest! {
 
     #[test]
     fn without_approval_no_more_than_the_canary_ever_switches(changes in prop::collection::vec((0..4_u8, 0..8_usize), 0..40)) {
-        let policy = Policy {
-            batches: Some(Batches::Each(Amount::Nodes(2))),
+        let policy = RolloutPolicy {
+            batches: Some(BatchSizes::Each(NodeAmount::Nodes(2))),
             ..with_approval()
         };
-        let mut world = World::of_pods(5, policy);
+        let mut world = TestFleet::with_pods(5, policy);
         for (change, number) in changes {
             let number = FIRST_POD + number;
             let is_active = world.active().iter().any(|it| it.id == id(number));
             match change {
                 0 if !is_active => world.join(number),
                 1 if is_active => world.stop(number),
-                2 if is_active => drop(world.done(Command::DrainNode { node_id: id(number), draining: true, by: "maria".into() })),
-                _ => world.run_well(40),
+                2 if is_active => drop(world.apply_ok(Command::DrainNode { node_id: id(number), draining: true, by: "maria".into() })),
+                _ => world.run_healthy(40),
             }
             world.settle();
             let rollout = world.rollout();
-            prop_assert!(rollout.is_under_way() && rollout.at == 0, "{rollout:?}");
-            prop_assert_eq!(world.switched(), world.active().len().min(1));
+            prop_assert!(rollout.is_in_progress() && rollout.batch_index == 0, "{rollout:?}");
+            prop_assert_eq!(world.switched_count(), world.active().len().min(1));
             let members: BTreeSet<_> = rollout.members().map(|it| it.id).collect();
             prop_assert_eq!((members.len(), rollout.members().count()), (world.active().len(), world.active().len()));
         }
@@ -232,84 +237,100 @@ proptest! {
 
 #[test]
 fn the_same_content_published_again_keeps_the_approval_of_its_rollout() {
-    let mut world = World::new(3, None);
-    let how = How {
+    let mut world = TestFleet::new(3, None);
+    let options = RolloutOptions {
         policy: with_approval(),
-        ..How::default()
+        ..RolloutOptions::default()
     };
-    world.publish(2, how).expect("published");
-    world.run_well(120);
-    world.publish(2, How::default()).expect("published");
-    world.run_well(120);
-    assert_eq!(world.rollout().phase, Phase::AwaitingApproval);
+    world.publish(2, options).expect("published");
+    world.run_healthy(120);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(120);
+    assert_eq!(world.rollout().phase, RolloutPhase::AwaitingApproval);
     assert_eq!(world.serving(), [3, 1, 1]);
 }
 
 #[test]
 fn a_node_that_missed_a_restart_gets_it_until_another_version_serves() {
-    let mut world = World::new(3, Some(canary_of_one()));
-    world.run_well(60);
-    world.publish(2, How::default()).expect("published");
-    world.run_well(120);
+    let mut world = TestFleet::new(3, Some(canary_of_one()));
+    world.run_healthy(60);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(120);
     world.set_state(0, NodeState::Unreachable);
-    let order = |world: &World| world.state.order(world.state.node(id(0)).expect("a node"));
+    let order = |world: &TestFleet| world.state.order(world.state.node(id(0)).expect("a node"));
     let before = order(&world);
-    world.done(Command::BeginRollout {
+    world.apply_ok(Command::BeginRollout {
         fleet: fleet(),
         gateway: None,
-        how: Box::default(),
+        options: Box::default(),
         by: "maria".into(),
     });
-    world.run_well(300);
-    assert_eq!(world.rollout().phase, Phase::Complete);
+    world.run_healthy(300);
+    assert_eq!(world.rollout().phase, RolloutPhase::Complete);
     assert!(order(&world).restart && order(&world).generation > before.generation);
-    world.publish(3, How::default()).expect("published");
-    world.run_well(300);
+    world
+        .publish(3, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(300);
     assert_eq!((order(&world).version, order(&world).restart), (3, false));
 }
 
 #[test]
 fn a_drained_node_that_is_named_as_the_canary_is_replaced() {
-    let policy = Policy {
+    let policy = RolloutPolicy {
         canary: Some("name:gw-0000".parse().expect("a canary")),
         ..canary_of_one()
     };
-    let mut world = World::new(4, Some(policy));
-    world.run_well(60);
-    world.done(Command::DrainNode {
+    let mut world = TestFleet::new(4, Some(policy));
+    world.run_healthy(60);
+    world.apply_ok(Command::DrainNode {
         node_id: id(0),
         draining: true,
         by: "maria".into(),
     });
-    world.publish(2, How::default()).expect("published");
-    world.run_well(200);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(200);
     assert_eq!(
-        (world.rollout().phase, world.switched()),
-        (Phase::Complete, 4)
+        (world.rollout().phase, world.switched_count()),
+        (RolloutPhase::Complete, 4)
     );
 }
 
 #[test]
 fn a_canary_that_stalls_holds_the_rollout_and_fails_it_only_if_it_has_crashed() {
-    for (has_crashed, end) in [(false, Phase::Complete), (true, Phase::RolledBack)] {
-        let mut world = World::new(3, Some(canary_of_one()));
-        world.publish(2, How::default()).expect("published");
-        world.run_well(50);
+    for (has_crashed, end) in [
+        (false, RolloutPhase::Complete),
+        (true, RolloutPhase::RolledBack),
+    ] {
+        let mut world = TestFleet::new(3, Some(canary_of_one()));
+        world
+            .publish(2, RolloutOptions::default())
+            .expect("published");
+        world.run_healthy(50);
         world.set_state(0, NodeState::Unreachable);
-        world.run_well(10);
-        assert_eq!(world.rollout().phase, Phase::Verifying);
+        world.run_healthy(10);
+        assert_eq!(world.rollout().phase, RolloutPhase::Verifying);
         world.runs.insert(id(0), has_crashed.into());
         world.set_state(0, NodeState::Active);
-        world.run_well(20);
+        world.run_healthy(20);
         assert_eq!(world.rollout().phase, end, "{}", world.reason());
     }
 }
 
 #[test]
 fn a_killed_pod_fails_the_version_before_a_short_grace_period_removes_it() {
-    let mut world = World::of_pods(3, canary_of_one());
+    let mut world = TestFleet::with_pods(3, canary_of_one());
     world.grace_ms = 15_000;
     world.set_state(world.canary(), NodeState::Unreachable);
-    world.run_well(10);
-    assert!(matches!(world.rollout().reason, Some(Reason::Lost { .. })));
+    world.run_healthy(10);
+    assert!(matches!(
+        world.rollout().reason,
+        Some(RolloutReason::Lost { .. })
+    ));
 }

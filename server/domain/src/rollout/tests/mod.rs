@@ -2,10 +2,10 @@
 
 mod attribution;
 mod baselines;
-mod courses;
-mod excuses;
-mod intentions;
+mod declarations;
+mod exemptions;
 mod judging;
+mod life_cycle;
 mod membership;
 mod planning;
 mod properties;
@@ -20,18 +20,18 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    Applied, Claims, ClusterState, Command, EventKind, FEATURE_LEVEL, LicenseRecord, LiveSample,
-    LiveSeries, LogEntry, NodeProfile, NodeRegistration, NodeState, Publication, Rejected, Role,
-    Sample, SampleStream, TokenRecord,
+    ClusterState, Command, CommandError, CommandOutput, EventKind, FEATURE_LEVEL, LicenseClaims,
+    LicenseRecord, LiveSample, LiveSeries, LogEntry, NodeProfile, NodeRegistration, NodeState,
+    SampleStreamId, StatisticsSample, TokenRecord, TokenRole, VersionPublication,
 };
-use traffic::Traffic;
+use traffic::TestTraffic;
 
-const START: Millis = 1_800_000_000_000;
+const START_MS: Millis = 1_800_000_000_000;
 /// Nodes from this number on are ephemeral.
 const FIRST_POD: usize = 5_000;
 const SAMPLE_MS: u64 = 10_000;
 
-struct World {
+struct TestFleet {
     state: ClusterState,
     /// What was written behind, record by record.
     stored: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -39,13 +39,13 @@ struct World {
     now: Millis,
     leading_since_ms: Millis,
     grace_ms: u64,
-    evidence: Option<Evidence>,
-    judgement: Option<Judgement>,
-    unprepared: BTreeMap<NodeId, String>,
+    evidence: Option<RolloutEvidence>,
+    judgement: Option<RolloutJudgement>,
+    prepare_errors: BTreeMap<NodeId, String>,
     live: LiveSeries,
     /// Of the rollout with this id.
-    history: (u64, History),
-    impact: Impact,
+    history: (u64, TrafficHistory),
+    impact: ChangeImpact,
     checks: BTreeMap<String, CheckResult>,
     /// Counts the starts of each node's program.
     runs: BTreeMap<NodeId, u128>,
@@ -59,39 +59,41 @@ fn id(number: usize) -> NodeId {
     NodeId(Uuid::from_u128(number as u128 + 100))
 }
 
-fn canary_of_one() -> Policy {
-    Policy {
-        canary: Some(Canary::Size(Amount::Nodes(1))),
+fn canary_of_one() -> RolloutPolicy {
+    RolloutPolicy {
+        canary: Some(CanarySelector::Size(NodeAmount::Nodes(1))),
         verify_s: Some(60),
-        ..Policy::default()
+        ..RolloutPolicy::default()
     }
 }
 
-impl World {
+impl TestFleet {
     /// All nodes serve v1, in three zones.
-    fn new(nodes: usize, policy: Option<Policy>) -> Self {
+    fn new(nodes: usize, policy: Option<RolloutPolicy>) -> Self {
         let mut world = Self {
             state: ClusterState::default(),
             stored: BTreeMap::new(),
             index: 0,
-            now: START,
-            leading_since_ms: START,
+            now: START_MS,
+            leading_since_ms: START_MS,
             grace_ms: 60_000,
             evidence: None,
             judgement: None,
-            unprepared: BTreeMap::new(),
-            live: LiveSeries::begun(START, u64::MAX),
+            prepare_errors: BTreeMap::new(),
+            live: LiveSeries::new(START_MS, u64::MAX),
             history: Default::default(),
-            impact: Impact::default(),
+            impact: ChangeImpact::default(),
             checks: BTreeMap::new(),
             runs: BTreeMap::new(),
         };
-        world.found();
+        world.bootstrap();
         (0..nodes).for_each(|number| world.join(number));
-        world.publish(1, How::default()).expect("published");
-        world.obey();
+        world
+            .publish(1, RolloutOptions::default())
+            .expect("published");
+        world.acknowledge_all();
         let by = "maria".into();
-        world.done(Command::SetPolicy {
+        world.apply_ok(Command::SetPolicy {
             fleet: fleet(),
             policy,
             by,
@@ -99,33 +101,33 @@ impl World {
         world
     }
 
-    fn found(&mut self) {
-        self.done(Command::Bootstrap {
+    fn bootstrap(&mut self) {
+        self.apply_ok(Command::Bootstrap {
             group_id: Uuid::from_u128(1),
             first_token: TokenRecord {
                 id: Uuid::from_u128(1),
                 name: "admin".into(),
-                role: Role::Admin,
+                role: TokenRole::Admin,
                 sha256: Digest([7; 32]),
                 created_by: "bootstrap".into(),
                 expires_ms: None,
             },
         });
         let (level, by) = (FEATURE_LEVEL, "admin".into());
-        self.done(Command::RaiseFeatureLevel { level, by });
-        self.done(Command::InstallLicense(LicenseRecord {
+        self.apply_ok(Command::RaiseFeatureLevel { level, by });
+        self.apply_ok(Command::InstallLicense(LicenseRecord {
             token: String::new(),
-            claims: Claims {
+            claims: LicenseClaims {
                 subscriber: "Acme".into(),
                 level: "business".into(),
                 max_nodes: 10_000,
                 features: Vec::new(),
                 not_before_ms: 0,
-                expires_ms: 2 * START,
+                expires_ms: 2 * START_MS,
                 grace_days: None,
             },
             installed_by: "admin".into(),
-            installed_ms: START,
+            installed_ms: START_MS,
         }));
     }
 
@@ -144,21 +146,21 @@ impl World {
             gateway: GatewayKind::Embedded,
             gateway_version: String::new(),
             version: String::new(),
-            lease_until_ms: 2 * START,
+            lease_until_ms: 2 * START_MS,
         };
-        self.done(Command::RegisterNodeWith {
+        self.apply_ok(Command::RegisterNodeWith {
             registration,
             profile,
         });
         // Neighbours by name share a zone, so that an order by name would not spread.
         let labels = [("zone".to_owned(), format!("z{}", number / 2 % 3))].into();
-        self.done(Command::SetLabels {
+        self.apply_ok(Command::SetLabels {
             node_id: id(number),
             labels,
         });
     }
 
-    fn apply(&mut self, command: Command) -> Result<Applied, Rejected> {
+    fn apply(&mut self, command: Command) -> Result<CommandOutput, CommandError> {
         self.index += 1;
         let entry = LogEntry {
             time_ms: self.now,
@@ -174,21 +176,25 @@ impl World {
         outcome.result
     }
 
-    fn done(&mut self, command: Command) -> Applied {
+    fn apply_ok(&mut self, command: Command) -> CommandOutput {
         self.apply(command).expect("applied")
     }
 
-    fn publish(&mut self, content: u8, how: How) -> Result<Applied, Rejected> {
-        self.publish_with(content, how, JudgeOptions::default())
+    fn publish(
+        &mut self,
+        content: u8,
+        options: RolloutOptions,
+    ) -> Result<CommandOutput, CommandError> {
+        self.publish_with(content, options, JudgeOptions::default())
     }
 
     fn publish_with(
         &mut self,
         content: u8,
-        how: How,
-        options: JudgeOptions,
-    ) -> Result<Applied, Rejected> {
-        let publication = Publication {
+        options: RolloutOptions,
+        judge_options: JudgeOptions,
+    ) -> Result<CommandOutput, CommandError> {
+        let publication = VersionPublication {
             fleet: fleet(),
             parent: self.state.newest_version(&fleet()).map(|it| it.digest),
             digest: Digest([content; 32]),
@@ -197,17 +203,17 @@ impl World {
             author: "maria".into(),
             message: String::new(),
         };
-        let (upload, how) = (None, Box::new(how));
+        let (upload, options) = (None, Box::new(options));
         let command = Command::PublishWith {
             publication,
             upload,
-            how,
+            options,
             files: None,
         };
-        self.apply(command.with_judge_options(options))
+        self.apply(command.with_judge_options(judge_options))
     }
 
-    fn steer(&mut self, action: Action) -> Result<Applied, Rejected> {
+    fn steer(&mut self, action: RolloutAction) -> Result<CommandOutput, CommandError> {
         self.apply(Command::SteerRollout {
             fleet: fleet(),
             id: self.rollout().id,
@@ -230,7 +236,7 @@ impl World {
         rollout
             .reason
             .as_ref()
-            .map(Reason::to_string)
+            .map(RolloutReason::to_string)
             .unwrap_or_default()
     }
 
@@ -254,7 +260,7 @@ impl World {
 
     fn set_state(&mut self, number: usize, to: NodeState) {
         let node = self.state.node(id(number)).expect("a node");
-        self.done(Command::SetNodeState {
+        self.apply_ok(Command::SetNodeState {
             node_id: node.id,
             from: node.state,
             from_since_ms: node.state_since_ms,
@@ -266,7 +272,7 @@ impl World {
     /// A clean stop.
     fn stop(&mut self, number: usize) {
         let node = self.state.node(id(number)).expect("a node");
-        self.done(Command::ReturnLease {
+        self.apply_ok(Command::ReturnLease {
             node_id: node.id,
             until_ms: node.lease_until_ms,
             hold_seat: true,
@@ -274,18 +280,21 @@ impl World {
     }
 
     /// The node follows its order, or refuses it. It never gets one that is older than what it has acknowledged.
-    fn answer(&mut self, node: &NodeRecord, refusal: Option<&str>) {
+    fn acknowledge(&mut self, node: &NodeRecord, refusal: Option<&str>) {
         let order = self.state.order(node);
-        let known = node.applied.as_ref().map_or(0, |it| it.generation);
-        assert!(order.generation >= known, "{order:?} after {known}");
-        if order.generation == known {
+        let acknowledged = node.applied.as_ref().map_or(0, |it| it.generation);
+        assert!(
+            order.generation >= acknowledged,
+            "{order:?} after {acknowledged}"
+        );
+        if order.generation == acknowledged {
             assert_eq!(
                 node.applied.as_ref().map(|it| it.number),
                 Some(order.version)
             );
             return;
         }
-        self.done(Command::AcknowledgeVersion {
+        self.apply_ok(Command::AcknowledgeVersion {
             node_id: node.id,
             epoch: self.state.meta().epoch,
             generation: order.generation,
@@ -299,9 +308,9 @@ impl World {
         });
     }
 
-    fn obey(&mut self) {
+    fn acknowledge_all(&mut self) {
         for node in self.active() {
-            self.answer(&node, None);
+            self.acknowledge(&node, None);
         }
     }
 
@@ -314,11 +323,11 @@ impl World {
         );
         (self.state, self.leading_since_ms) = (stored, self.now);
         (self.evidence, self.judgement) = (None, None);
-        (self.live, self.history) = (LiveSeries::begun(self.now, u64::MAX), Default::default());
+        (self.live, self.history) = (LiveSeries::new(self.now, u64::MAX), Default::default());
     }
 
     /// What the leader would propose.
-    fn planned(&mut self) -> Option<Command> {
+    fn next_command(&mut self) -> Option<Command> {
         let rollout = self.state.latest_rollout(&fleet())?.clone();
         if (self.evidence)
             .take_if(|it| !rollout.is_judged() || !it.is_for(&rollout))
@@ -327,12 +336,12 @@ impl World {
             self.judgement = None;
         }
         if rollout.is_judged() {
-            let begin = || Evidence::begin(&self.state, &rollout, self.leading_since_ms);
+            let begin = || RolloutEvidence::new(&self.state, &rollout, self.leading_since_ms);
             let evidence = self.evidence.get_or_insert_with(begin);
-            evidence.admit(&self.state, &rollout, self.now);
+            evidence.track_new_nodes(&self.state, &rollout, self.now);
             if evidence.advance(&self.state, self.now) {
                 if self.history.0 != rollout.id {
-                    self.history = (rollout.id, History::default());
+                    self.history = (rollout.id, TrafficHistory::default());
                 }
                 let history = &mut self.history.1;
                 history.update(&self.state, &rollout, Some(&self.live.steps_of(&fleet())));
@@ -341,15 +350,15 @@ impl World {
         }
         let prepared = rollout
             .members()
-            .map(|it| (it.id, self.unprepared.get(&it.id).cloned()));
-        let seen = Seen {
+            .map(|it| (it.id, self.prepare_errors.get(&it.id).cloned()));
+        let observed = Observations {
             prepared: &prepared.collect(),
             judgement: self.judgement.as_ref(),
             checks: &self.checks,
             leading_since_ms: self.leading_since_ms,
             grace_ms: self.grace_ms,
         };
-        let step = next_step(&rollout, &self.state, &seen, self.now)?;
+        let step = next_step(&rollout, &self.state, &observed, self.now)?;
         Some(Command::AdvanceRollout {
             fleet: fleet(),
             id: rollout.id,
@@ -360,18 +369,18 @@ impl World {
 
     /// Leader and nodes do all that needs no time.
     fn settle(&mut self) {
-        self.obey();
-        while let Some(step) = self.planned() {
-            self.done(step);
-            self.obey();
+        self.acknowledge_all();
+        while let Some(step) = self.next_command() {
+            self.apply_ok(step);
+            self.acknowledge_all();
         }
     }
 
-    fn report(&mut self, node: &NodeRecord, sample: Sample) {
+    fn report(&mut self, node: &NodeRecord, sample: StatisticsSample) {
         let run = self.runs.get(&node.id).copied().unwrap_or(0);
         let (stream, live) = (
-            SampleStream(Uuid::from_u128(run)),
-            [LiveSample::of(&sample)],
+            SampleStreamId(Uuid::from_u128(run)),
+            [LiveSample::from_sample(&sample)],
         );
         self.live.add(self.now, &fleet(), (node.id, stream), &live);
         if let Some(evidence) = &mut self.evidence {
@@ -384,7 +393,7 @@ impl World {
             evidence.add(&self.state, reported, self.now);
         }
         let (node_id, samples) = (node.id, vec![sample]);
-        self.done(Command::RecordStatistics {
+        self.apply_ok(Command::RecordStatistics {
             node_id,
             stream,
             samples,
@@ -392,24 +401,24 @@ impl World {
     }
 
     /// Time passes; `traffic` gets the version that a node serves.
-    fn run(&mut self, seconds: u64, mut traffic: impl FnMut(u64) -> Traffic) {
+    fn run(&mut self, seconds: u64, mut traffic: impl FnMut(u64) -> TestTraffic) {
         self.run_each(seconds, |_, version| traffic(version));
     }
 
     /// The same, where `traffic` also gets the node's position; the first is the canary.
-    fn run_each(&mut self, seconds: u64, mut traffic: impl FnMut(usize, u64) -> Traffic) {
+    fn run_each(&mut self, seconds: u64, mut traffic: impl FnMut(usize, u64) -> TestTraffic) {
         self.settle();
         for _ in 0..seconds * 1_000 / SAMPLE_MS {
             self.now += SAMPLE_MS;
-            for (at, (node, version)) in self.active().iter().zip(self.serving()).enumerate() {
-                self.report(node, traffic(at, version).sample(self.now - SAMPLE_MS));
+            for (index, (node, version)) in self.active().iter().zip(self.serving()).enumerate() {
+                self.report(node, traffic(index, version).sample(self.now - SAMPLE_MS));
             }
             self.settle();
         }
     }
 
-    fn run_well(&mut self, seconds: u64) {
-        self.run(seconds, |_| Traffic::good());
+    fn run_healthy(&mut self, seconds: u64) {
+        self.run(seconds, |_| TestTraffic::healthy());
     }
 }
 

@@ -1,21 +1,21 @@
 use super::*;
 
-fn plan(nodes: usize, policy: Policy) -> (World, Plan) {
-    let world = World::new(nodes, Some(policy));
+fn plan(nodes: usize, policy: RolloutPolicy) -> (TestFleet, RolloutPlan) {
+    let world = TestFleet::new(nodes, Some(policy));
     let plan = plan_batches(
         &world.state,
-        (&fleet(), Change::Version),
-        &How::default(),
+        (&fleet(), RolloutChange::Version),
+        &RolloutOptions::default(),
         &[],
     );
     (world, plan)
 }
 
-fn sizes(plan: &Plan) -> Vec<usize> {
+fn sizes(plan: &RolloutPlan) -> Vec<usize> {
     plan.batches.iter().map(|it| it.members.len()).collect()
 }
 
-fn zones_of_canary(world: &World, plan: &Plan) -> usize {
+fn zones_of_canary(world: &TestFleet, plan: &RolloutPlan) -> usize {
     let zones = plan.batches[0]
         .members()
         .map(|it| world.state.label(it.id, "zone"));
@@ -30,16 +30,16 @@ fn the_recommended_policy_follows_the_size_of_the_fleet() {
         (40, &[2, 8, 30], 10, 4, 2),
         (210, &[3, 18, 84, 105], 15, 10, 3),
     ];
-    for (nodes, batches, minutes, away, zones) in table {
-        let recommended = Policy {
+    for (nodes, batches, minutes, unavailable, zones) in table {
+        let recommended = RolloutPolicy {
             recommended: true,
-            ..Policy::default()
+            ..RolloutPolicy::default()
         };
         let (world, plan) = plan(nodes, recommended);
         assert_eq!(sizes(&plan), batches);
         assert_eq!(
             (plan.rules.verify_ms, plan.rules.max_unavailable),
-            (minutes * 60_000, away)
+            (minutes * 60_000, unavailable)
         );
         assert_eq!(zones_of_canary(&world, &plan), zones, "{nodes} nodes");
     }
@@ -47,9 +47,9 @@ fn the_recommended_policy_follows_the_size_of_the_fleet() {
 
 #[test]
 fn a_canary_for_each_value_of_a_label_has_one_of_each_and_is_never_the_whole_fleet() {
-    let canary = |text: &str| Policy {
+    let canary = |text: &str| RolloutPolicy {
         canary: text.parse().ok(),
-        ..Policy::default()
+        ..RolloutPolicy::default()
     };
     let (world, by_zone) = plan(12, canary("each:zone"));
     assert_eq!(
@@ -61,47 +61,58 @@ fn a_canary_for_each_value_of_a_label_has_one_of_each_and_is_never_the_whole_fle
 
 #[test]
 fn a_drained_node_is_no_canary() {
-    let mut world = World::new(3, Some(canary_of_one()));
-    world.done(Command::DrainNode {
+    let mut world = TestFleet::new(3, Some(canary_of_one()));
+    world.apply_ok(Command::DrainNode {
         node_id: id(0),
         draining: true,
         by: "maria".into(),
     });
-    world.publish(2, How::default()).expect("published");
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
     world.settle();
     assert_eq!(world.serving(), [1, 2, 1]);
 }
 
 #[test]
 fn policies_are_read_as_people_type_them_and_wrong_ones_say_what_is_expected() {
-    for (typed, meant) in [
+    for (input, expected) in [
         (" 10 % , 50%, rest,", "10%,50%"),
         ("Each: 2", "each:2"),
         ("REST", "rest"),
     ] {
         assert_eq!(
-            typed.parse::<Batches>().map(|it| it.to_string()),
-            Ok(meant.into())
+            input.parse::<BatchSizes>().map(|it| it.to_string()),
+            Ok(expected.into())
         );
     }
-    for wrong in ["50%,10%", "each:0", "0", "101%", "1.5"] {
-        let error = wrong.parse::<Batches>().expect_err(wrong).to_string();
+    for invalid in ["50%,10%", "each:0", "0", "101%", "1.5"] {
+        let error = invalid
+            .parse::<BatchSizes>()
+            .expect_err(invalid)
+            .to_string();
         assert!(
-            error.contains(wrong) && error.contains("10%,50%"),
+            error.contains(invalid) && error.contains("10%,50%"),
             "{error}"
         );
     }
-    assert!("each:".parse::<Canary>().is_err() && "-1".parse::<Canary>().is_err());
-    let nobody = Policy {
+    assert!("each:".parse::<CanarySelector>().is_err() && "-1".parse::<CanarySelector>().is_err());
+    let none_unavailable = RolloutPolicy {
         max_unavailable: "0%".parse().ok(),
-        ..Policy::default()
+        ..RolloutPolicy::default()
     };
-    assert!(nobody.check().is_err());
+    assert!(none_unavailable.validate().is_err());
 }
 
 #[test]
-fn shares_are_told_as_exactly_as_people_need() {
-    let told = [(41, 1_000), (2, 1_000), (1, 100_000), (0, 5), (5, 5)];
-    let told = told.map(|(some, all)| Share { some, all }.to_string());
-    assert_eq!(told, ["4.1 %", "0.2 %", "< 0.1 %", "0 %", "100 %"]);
+fn shares_are_formatted_with_suitable_precision() {
+    let shares = [(41, 1_000), (2, 1_000), (1, 100_000), (0, 5), (5, 5)];
+    let shares = shares.map(|(some, all)| {
+        RequestShare {
+            count: some,
+            total: all,
+        }
+        .to_string()
+    });
+    assert_eq!(shares, ["4.1 %", "0.2 %", "< 0.1 %", "0 %", "100 %"]);
 }

@@ -1,32 +1,32 @@
 //! The serving version, and the versions to go back to.
 
 use super::*;
-use crate::{HealthLimits, VersionStatus, examine};
+use crate::{HealthLimits, VersionStatus, check_health};
 
-fn staged() -> How {
-    How {
+fn staged() -> RolloutOptions {
+    RolloutOptions {
         policy: canary_of_one(),
-        ..How::default()
+        ..RolloutOptions::default()
     }
 }
 
-fn back_to(number: u64) -> How {
-    How {
-        back_to: Some(number),
-        ..How::default()
+fn rollback_to(number: u64) -> RolloutOptions {
+    RolloutOptions {
+        rollback_to: Some(number),
+        ..RolloutOptions::default()
     }
 }
 
-impl World {
+impl TestFleet {
     fn refuse_all(&mut self) {
         for node in self.active() {
-            self.answer(&node, Some("a script is missing"));
+            self.acknowledge(&node, Some("a script is missing"));
         }
     }
 
-    fn advised(&self) -> Option<u64> {
-        let health = examine(&self.state, &HealthLimits::default(), &|_| None, self.now);
-        health.back.get(&fleet()).copied()
+    fn advised_rollback(&self) -> Option<u64> {
+        let health = check_health(&self.state, &HealthLimits::default(), &|_| None, self.now);
+        health.rollback_targets.get(&fleet()).copied()
     }
 
     fn may_keep(&self, number: u64) -> bool {
@@ -41,51 +41,63 @@ impl World {
 
 #[test]
 fn a_rollback_is_never_advised_to_a_version_that_was_aborted_or_rolled_back() {
-    let mut world = World::new(2, None);
+    let mut world = TestFleet::new(2, None);
     world.publish(2, staged()).expect("published");
-    world.run_well(20);
-    world.steer(Action::Abort).expect("aborted");
+    world.run_healthy(20);
+    world.steer(RolloutAction::Abort).expect("aborted");
     world.settle();
-    world.publish(3, How::default()).expect("published");
-    world.run_well(130);
-    assert_eq!(world.advised(), Some(1));
+    world
+        .publish(3, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(130);
+    assert_eq!(world.advised_rollback(), Some(1));
     assert_eq!(world.state.replaced_version(&fleet(), 3), 1);
 
-    world.publish(4, How::default()).expect("published");
-    world.run_well(130);
-    assert_eq!(world.advised(), Some(3));
-    world.publish(3, back_to(3)).expect("rolled back");
-    world.run_well(130);
+    world
+        .publish(4, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(130);
+    assert_eq!(world.advised_rollback(), Some(3));
+    world.publish(3, rollback_to(3)).expect("rolled back");
+    world.run_healthy(130);
     world.fail_over();
-    assert_eq!(world.advised(), Some(1));
+    assert_eq!(world.advised_rollback(), Some(1));
 }
 
 #[test]
 fn a_version_that_passed_its_rollout_is_advised_however_briefly_it_served() {
-    let mut world = World::new(2, None);
-    world.run_well(600);
-    world.publish(2, How::default()).expect("published");
-    world.run_well(600);
+    let mut world = TestFleet::new(2, None);
+    world.run_healthy(600);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(600);
     let mut brief = staged();
     brief.policy.verify_s = Some(20);
     world.publish(3, brief).expect("published");
-    while world.rollout().phase != Phase::Complete {
-        world.run_well(10);
+    while world.rollout().phase != RolloutPhase::Complete {
+        world.run_healthy(10);
     }
-    world.publish(4, How::default()).expect("published");
-    world.run_well(130);
-    assert_eq!(world.advised(), Some(3));
+    world
+        .publish(4, RolloutOptions::default())
+        .expect("published");
+    world.run_healthy(130);
+    assert_eq!(world.advised_rollback(), Some(3));
 }
 
 #[test]
 fn a_node_that_missed_a_rollback_gets_it_although_the_newest_version_is_refused() {
-    let mut world = World::new(2, None);
-    world.publish(2, How::default()).expect("published");
-    world.obey();
+    let mut world = TestFleet::new(2, None);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    world.acknowledge_all();
     world.stop(1);
-    world.publish(1, back_to(1)).expect("rolled back");
-    world.obey();
-    world.publish(4, How::default()).expect("published");
+    world.publish(1, rollback_to(1)).expect("rolled back");
+    world.acknowledge_all();
+    world
+        .publish(4, RolloutOptions::default())
+        .expect("published");
     world.refuse_all();
     world.join(1);
     let node = world.state.node(id(1)).expect("a node");
@@ -94,8 +106,10 @@ fn a_node_that_missed_a_rollback_gets_it_although_the_newest_version_is_refused(
 
 #[test]
 fn new_nodes_and_failed_canaries_get_the_last_version_that_nodes_accepted() {
-    let mut world = World::new(2, None);
-    world.publish(2, How::default()).expect("published");
+    let mut world = TestFleet::new(2, None);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
     world.refuse_all();
     assert_eq!(world.state.serving_version(&fleet()), 1);
     world.join(FIRST_POD);
@@ -112,17 +126,19 @@ fn new_nodes_and_failed_canaries_get_the_last_version_that_nodes_accepted() {
 
 #[test]
 fn a_refused_version_serves_after_all_once_a_node_applies_it() {
-    let mut world = World::new(2, None);
-    world.publish(2, How::default()).expect("published");
+    let mut world = TestFleet::new(2, None);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
     world.join(FIRST_POD);
     let [first, second, pod] = <[NodeRecord; 3]>::try_from(world.active()).expect("three nodes");
-    world.answer(&pod, Some("a secret is missing"));
-    world.answer(&pod, None);
+    world.acknowledge(&pod, Some("a secret is missing"));
+    world.acknowledge(&pod, None);
     let pod = world.state.node(pod.id).expect("a node").clone();
     assert!(pod.refusal_of(2).is_some() && pod.serves(1, (0, 0)));
 
     world.publish(3, staged()).expect("published");
-    world.answer(&first, None);
+    world.acknowledge(&first, None);
     assert_eq!(
         world.state.version_status(&fleet(), 2),
         VersionStatus::Served
@@ -136,63 +152,76 @@ fn a_refused_version_serves_after_all_once_a_node_applies_it() {
 
 #[test]
 fn below_the_level_a_refused_version_stays_the_order_until_the_level_is_raised() {
-    let mut world = World::new(2, None);
+    let mut world = TestFleet::new(2, None);
     world.state.meta.feature_level = 11;
-    world.publish(2, How::default()).expect("published");
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
     world.refuse_all();
     assert_eq!(world.state.serving_version(&fleet()), 2);
     assert_eq!(world.state.version_histories.len(), 1);
     let (level, by) = (FEATURE_LEVEL, "admin".into());
-    world.done(Command::RaiseFeatureLevel { level, by });
+    world.apply_ok(Command::RaiseFeatureLevel { level, by });
     assert_eq!(world.state.serving_version(&fleet()), 1);
     world.fail_over();
 }
 
 #[test]
-fn the_way_back_is_unconfirmed_until_the_canary_has_applied_it() {
-    let mut world = World::new(2, None);
+fn a_rollback_is_unconfirmed_until_the_canary_has_applied_it() {
+    let mut world = TestFleet::new(2, None);
     world.publish(2, staged()).expect("published");
-    world.run_well(20);
-    world.steer(Action::Abort).expect("aborted");
+    world.run_healthy(20);
+    world.steer(RolloutAction::Abort).expect("aborted");
     let canary = world.active().remove(0);
-    world.answer(&canary, Some("its disk is full"));
-    let returned = world.planned().expect("a step");
-    world.done(returned);
-    assert_eq!(world.rollout().phase, Phase::RolledBack);
-    assert_eq!(world.state.unconfirmed_returns(&world.rollout()).len(), 1);
-    world.obey();
-    assert!(world.state.unconfirmed_returns(&world.rollout()).is_empty());
+    world.acknowledge(&canary, Some("its disk is full"));
+    let step = world.next_command().expect("a step");
+    world.apply_ok(step);
+    assert_eq!(world.rollout().phase, RolloutPhase::RolledBack);
+    assert_eq!(world.state.unconfirmed_rollbacks(&world.rollout()).len(), 1);
+    world.acknowledge_all();
+    assert!(
+        world
+            .state
+            .unconfirmed_rollbacks(&world.rollout())
+            .is_empty()
+    );
 }
 
 #[test]
 fn a_node_without_a_seat_keeps_its_version_until_the_fleet_goes_back() {
-    let mut world = World::new(1, None);
+    let mut world = TestFleet::new(1, None);
     for content in [2, 3] {
-        world.publish(content, How::default()).expect("published");
-        world.obey();
+        world
+            .publish(content, RolloutOptions::default())
+            .expect("published");
+        world.acknowledge_all();
     }
     assert!((1..=3).all(|number| world.may_keep(number)));
     assert!(!world.state.may_keep_version(&fleet(), 2, &Digest([9; 32])));
-    world.publish(1, back_to(1)).expect("rolled back");
+    world.publish(1, rollback_to(1)).expect("rolled back");
     assert!(!world.may_keep(2) && !world.may_keep(3) && world.may_keep(4));
 
-    world.run_well(130);
+    world.run_healthy(130);
     world.publish(5, staged()).expect("published");
     assert!(!world.may_keep(5));
-    world.run_well(80);
+    world.run_healthy(80);
     assert!(world.may_keep(4) && world.may_keep(5));
-    world.steer(Action::Abort).expect("it is still watched");
+    world
+        .steer(RolloutAction::Abort)
+        .expect("it is still watched");
     assert!(world.may_keep(4) && !world.may_keep(5));
 }
 
 #[test]
 fn a_refused_rollback_leaves_the_serving_version_until_a_node_accepts_it() {
-    let mut world = World::new(2, None);
+    let mut world = TestFleet::new(2, None);
     for content in [2, 3] {
-        world.publish(content, How::default()).expect("published");
-        world.run_well(130);
+        world
+            .publish(content, RolloutOptions::default())
+            .expect("published");
+        world.run_healthy(130);
     }
-    world.publish(2, back_to(2)).expect("rolled back");
+    world.publish(2, rollback_to(2)).expect("rolled back");
     world.refuse_all();
     assert_eq!(world.state.serving_version(&fleet()), 3);
     let fleet = fleet();
@@ -200,7 +229,7 @@ fn a_refused_rollback_leaves_the_serving_version_until_a_node_accepts_it() {
     assert_eq!(Vec::from_iter(candidates), [1]);
 
     let node = world.active().remove(0);
-    world.answer(&node, None);
+    world.acknowledge(&node, None);
     assert_eq!(world.state.serving_version(&fleet), 4);
     assert_eq!(
         world.state.version_status(&fleet, 3),
@@ -210,13 +239,17 @@ fn a_refused_rollback_leaves_the_serving_version_until_a_node_accepts_it() {
 
 #[test]
 fn a_rollback_skips_a_version_that_most_nodes_refused() {
-    let mut world = World::new(3, None);
-    world.publish(2, How::default()).expect("published");
-    for (at, node) in world.active().iter().enumerate() {
-        world.answer(node, (at > 0).then_some("a file is missing"));
+    let mut world = TestFleet::new(3, None);
+    world
+        .publish(2, RolloutOptions::default())
+        .expect("published");
+    for (index, node) in world.active().iter().enumerate() {
+        world.acknowledge(node, (index > 0).then_some("a file is missing"));
     }
-    world.publish(3, How::default()).expect("published");
-    world.obey();
+    world
+        .publish(3, RolloutOptions::default())
+        .expect("published");
+    world.acknowledge_all();
     let fleet = fleet();
     let first = world.state.rollback_candidates(&fleet).next();
     assert_eq!(first.map(|it| it.number), Some(1));

@@ -1,12 +1,12 @@
 //! Made-up statistics of one node.
 
 use super::SAMPLE_MS;
-use crate::{BackendSample, EndpointSample, Millis, Sample, Sketch};
+use crate::{BackendSample, EndpointSample, LatencySketch, Millis, StatisticsSample};
 
 /// One node's sample of ten seconds: response counts by endpoint, status and latency.
 #[derive(Clone, Debug)]
-pub struct Traffic {
-    pub answers: Vec<(&'static str, u16, u64, f64)>,
+pub struct TestTraffic {
+    pub responses: Vec<(&'static str, u16, u64, f64)>,
     pub backend: &'static str,
     /// `None` for one for each request.
     pub backend_calls: Option<u64>,
@@ -17,18 +17,21 @@ pub struct Traffic {
     pub restarts: u32,
 }
 
-impl Traffic {
-    pub fn good() -> Self {
-        Self::of(&[
+impl TestTraffic {
+    pub fn healthy() -> Self {
+        Self::new(&[
             ("/orders", 200, 190),
             ("/orders", 401, 10),
             ("/users", 200, 100),
         ])
     }
 
-    pub fn of(answers: &[(&'static str, u16, u64)]) -> Self {
+    pub fn new(responses: &[(&'static str, u16, u64)]) -> Self {
         Self {
-            answers: answers.iter().map(|it| (it.0, it.1, it.2, 10.0)).collect(),
+            responses: responses
+                .iter()
+                .map(|it| (it.0, it.1, it.2, 10.0))
+                .collect(),
             backend: "/stock",
             backend_calls: None,
             backend_errors: 0,
@@ -38,9 +41,9 @@ impl Traffic {
         }
     }
 
-    pub fn sample(&self, start_ms: Millis) -> Sample {
-        let endpoints = self.answers.iter().map(|(path, status, count, ms)| {
-            let mut latency = Sketch::default();
+    pub fn sample(&self, start_ms: Millis) -> StatisticsSample {
+        let endpoints = self.responses.iter().map(|(path, status, count, ms)| {
+            let mut latency = LatencySketch::default();
             (0..*count).for_each(|_| latency.add(*ms));
             EndpointSample {
                 endpoint: (*path).into(),
@@ -49,7 +52,7 @@ impl Traffic {
                 latency,
             }
         });
-        let calls = (self.backend_calls).unwrap_or(self.answers.iter().map(|it| it.2).sum());
+        let calls = (self.backend_calls).unwrap_or(self.responses.iter().map(|it| it.2).sum());
         let backends = [(self.backend, calls, self.backend_errors)];
         let backends = backends.iter().chain(&self.other_backends);
         let backends = backends.map(|&(pattern, calls, errors)| BackendSample {
@@ -58,9 +61,9 @@ impl Traffic {
             calls,
             errors,
             timeouts: 0,
-            latency: Sketch::default(),
+            latency: LatencySketch::default(),
         });
-        Sample {
+        StatisticsSample {
             seq: start_ms / SAMPLE_MS,
             start_ms,
             end_ms: start_ms + SAMPLE_MS,

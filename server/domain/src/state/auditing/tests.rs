@@ -1,19 +1,20 @@
 use uuid::Uuid;
 
 use crate::{
-    Applied, AuditActor, AuditRecord, AuditVia, ClusterState, Command, Digest, FleetName, LogEntry,
-    NodeId, NodeRegistration, NodeState, Publication, Rejected, Role, TokenRecord, TokenScope,
+    AuditActor, AuditChannel, AuditRecord, ClusterState, Command, CommandError, CommandOutput,
+    Digest, FleetName, LogEntry, NodeId, NodeRegistration, NodeState, TokenRecord, TokenRole,
+    TokenScope, VersionPublication,
 };
 
 const NOW: u64 = 1_800_000_000_000;
 
-struct Group {
+struct TestCluster {
     state: ClusterState,
     index: u64,
 }
 
-impl Group {
-    fn begun() -> Self {
+impl TestCluster {
+    fn bootstrapped() -> Self {
         let mut group = Self {
             state: ClusterState::default(),
             index: 0,
@@ -21,24 +22,24 @@ impl Group {
         let first_token = TokenRecord {
             id: Uuid::nil(),
             name: "admin".into(),
-            role: Role::Admin,
+            role: TokenRole::Admin,
             sha256: Digest([0; 32]),
             created_by: "bootstrap".into(),
             expires_ms: None,
         };
         let group_id = Uuid::from_u128(1);
-        group.done(Command::Bootstrap {
+        group.apply_ok(Command::Bootstrap {
             group_id,
             first_token,
         });
-        group.done(Command::RaiseFeatureLevel {
+        group.apply_ok(Command::RaiseFeatureLevel {
             level: crate::RELEASED_LEVEL,
             by: "founding".into(),
         });
         group
     }
 
-    fn apply(&mut self, command: Command) -> Result<Applied, Rejected> {
+    fn apply(&mut self, command: Command) -> Result<CommandOutput, CommandError> {
         self.index += 1;
         let entry = LogEntry {
             time_ms: NOW + self.index,
@@ -54,16 +55,16 @@ impl Group {
                 None => stored.remove(&key.to_bytes()),
             };
         }
-        let now: std::collections::BTreeMap<_, _> = self.state.records().collect();
-        assert!(stored == now, "a changed record is not told of");
+        let current: std::collections::BTreeMap<_, _> = self.state.records().collect();
+        assert!(stored == current, "a changed record is not told of");
         outcome.result
     }
 
-    fn done(&mut self, command: Command) -> Applied {
+    fn apply_ok(&mut self, command: Command) -> CommandOutput {
         self.apply(command).expect("taken")
     }
 
-    fn newest(&self) -> &AuditRecord {
+    fn last_audit_record(&self) -> &AuditRecord {
         self.state.audit().next_back().expect("a record")
     }
 }
@@ -73,9 +74,9 @@ fn audited(command: Command) -> Command {
         actor: AuditActor {
             token_id: Some(Uuid::from_u128(5)),
             name: "ci".into(),
-            role: Some(Role::Operator),
+            role: Some(TokenRole::Operator),
             address: Some("192.0.2.7".into()),
-            via: AuditVia::Api,
+            via: AuditChannel::Api,
             request: "POST /v1/x".into(),
             action: None,
         },
@@ -84,7 +85,7 @@ fn audited(command: Command) -> Command {
 }
 
 fn publish(parent: Option<u8>, digest: u8) -> Command {
-    Command::Publish(Publication {
+    Command::Publish(VersionPublication {
         fleet: FleetName::default_fleet(),
         parent: parent.map(|it| Digest([it; 32])),
         digest: Digest([digest; 32]),
@@ -95,7 +96,7 @@ fn publish(parent: Option<u8>, digest: u8) -> Command {
     })
 }
 
-fn fleet(name: &str) -> Command {
+fn create_fleet(name: &str) -> Command {
     Command::CreateFleet {
         name: name.parse().expect("a name"),
         by: "ci".into(),
@@ -103,11 +104,11 @@ fn fleet(name: &str) -> Command {
 }
 
 #[test]
-fn a_write_is_told_with_who_from_where_before_and_after() {
-    let mut group = Group::begun();
-    group.done(audited(publish(None, 1)));
-    group.done(audited(publish(Some(1), 2)));
-    let record = group.newest();
+fn a_write_is_recorded_with_its_actor_address_and_values_before_and_after() {
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(audited(publish(None, 1)));
+    group.apply_ok(audited(publish(Some(1), 2)));
+    let record = group.last_audit_record();
     assert_eq!(
         (record.action.as_str(), record.subject.as_str()),
         ("publish", "v2")
@@ -124,28 +125,37 @@ fn a_write_is_told_with_who_from_where_before_and_after() {
 
 #[test]
 fn what_was_refused_or_changed_nothing_is_not_in_the_trail_and_a_retry_is_in_it_once() {
-    let mut group = Group::begun();
-    group.done(audited(fleet("one")));
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(audited(create_fleet("one")));
     let before = group.state.audit_len();
     assert!(group.apply(audited(publish(Some(9), 1))).is_err());
-    assert_eq!(group.done(audited(fleet("one"))), Applied::Unchanged);
+    assert_eq!(
+        group.apply_ok(audited(create_fleet("one"))),
+        CommandOutput::Unchanged
+    );
     assert_eq!(group.state.audit_len(), before);
     let keyed = || Command::Idempotent {
         key: format!("{}:my-key", Uuid::from_u128(5)),
         request: Digest([3; 32]),
         command: Box::new(audited(publish(None, 1))),
     };
-    group.done(keyed());
-    assert!(matches!(group.done(keyed()), Applied::Replayed { .. }));
+    group.apply_ok(keyed());
+    assert!(matches!(
+        group.apply_ok(keyed()),
+        CommandOutput::Replayed { .. }
+    ));
     assert_eq!(group.state.audit_len(), before + 1);
-    assert_eq!(group.newest().idempotency_key.as_deref(), Some("my-key"));
+    assert_eq!(
+        group.last_audit_record().idempotency_key.as_deref(),
+        Some("my-key")
+    );
 }
 
 #[test]
-fn what_the_group_does_by_itself_is_told_where_people_ask_about_it() {
-    let mut group = Group::begun();
+fn only_notable_automatic_actions_are_audited() {
+    let mut group = TestCluster::bootstrapped();
     let node_id = NodeId(Uuid::from_u128(9));
-    group.done(Command::RegisterNode(NodeRegistration {
+    group.apply_ok(Command::RegisterNode(NodeRegistration {
         node_id,
         store_id: Uuid::from_u128(1),
         fleet: FleetName::default_fleet(),
@@ -157,13 +167,13 @@ fn what_the_group_does_by_itself_is_told_where_people_ask_about_it() {
         version: String::new(),
         lease_until_ms: 0,
     }));
-    assert_eq!(group.newest().action, "register-node");
+    assert_eq!(group.last_audit_record().action, "register-node");
     for (from, to) in [
         (NodeState::Active, NodeState::Unreachable),
         (NodeState::Unreachable, NodeState::Down),
     ] {
         let since = group.state.node(node_id).expect("a node").state_since_ms;
-        group.done(Command::SetNodeState {
+        group.apply_ok(Command::SetNodeState {
             node_id,
             from,
             from_since_ms: since,
@@ -171,14 +181,14 @@ fn what_the_group_does_by_itself_is_told_where_people_ask_about_it() {
             reason: "silent".into(),
         });
     }
-    let record = group.newest();
+    let record = group.last_audit_record();
     assert_eq!(
         (record.action.as_str(), record.subject.as_str()),
         ("node-down", "gw-1")
     );
     assert_eq!(record.before.as_deref(), Some("unreachable"));
     assert_eq!(record.after.as_deref(), Some("down"));
-    assert_eq!(record.actor.via, AuditVia::Manager);
+    assert_eq!(record.actor.via, AuditChannel::Manager);
     assert!(
         !group
             .state
@@ -189,18 +199,18 @@ fn what_the_group_does_by_itself_is_told_where_people_ask_about_it() {
 
 #[test]
 fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     for name in ["a", "b", "c"] {
-        group.done(audited(fleet(name)));
+        group.apply_ok(audited(create_fleet(name)));
     }
     let loaded = ClusterState::from_records(group.state.records()).expect("its own records");
     assert_eq!(loaded.audit_verify(), Ok(group.state.audit_head()));
     for (index, record) in loaded.audit.clone() {
-        let mut changed = loaded.clone();
+        let mut tampered = loaded.clone();
         let mut record = record.as_ref().clone();
         record.actor.address = Some("198.51.100.1".into());
-        changed.audit.insert(index, record.into());
-        assert_eq!(changed.audit_verify().expect_err("broken").index, index);
+        tampered.audit.insert(index, record.into());
+        assert_eq!(tampered.audit_verify().expect_err("broken").index, index);
         let mut shorter = loaded.clone();
         shorter.audit.remove(&index);
         // Without its last record a chain is whole: only who has written its head down can tell.
@@ -210,15 +220,15 @@ fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
 }
 
 #[test]
-fn the_oldest_are_dropped_and_the_rest_still_follows_from_them() {
-    let mut group = Group::begun();
-    group.done(audited(fleet("one")));
-    let record = group.newest().clone();
+fn the_chain_still_verifies_after_the_oldest_records_are_pruned() {
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(audited(create_fleet("one")));
+    let record = group.last_audit_record().clone();
     // As many as fit, without applying each.
-    for index in 1_000..1_000 + AuditRecord::MAX_KEPT as u64 - group.state.audit_len() as u64 {
+    for index in 1_000..1_000 + AuditRecord::MAX_RECORDS as u64 - group.state.audit_len() as u64 {
         let mut next = record.clone();
         next.index = index;
-        next.hash = next.chained(&group.state.audit_head());
+        next.hash = next.chain_hash(&group.state.audit_head());
         group.state.audit.insert(index, next.into());
     }
     group.index = 1_000_000;
@@ -226,7 +236,7 @@ fn the_oldest_are_dropped_and_the_rest_still_follows_from_them() {
     for name in ["two", "three", "four"] {
         let entry = LogEntry {
             time_ms: NOW + group.index,
-            command: audited(fleet(name)),
+            command: audited(create_fleet(name)),
         };
         group.index += 1;
         group
@@ -235,7 +245,7 @@ fn the_oldest_are_dropped_and_the_rest_still_follows_from_them() {
             .result
             .expect("taken");
     }
-    assert_eq!(group.state.audit_len(), AuditRecord::MAX_KEPT);
+    assert_eq!(group.state.audit_len(), AuditRecord::MAX_RECORDS);
     assert_eq!(group.state.audit_anchor().dropped, 3);
     assert_ne!(group.state.audit_head(), head);
     assert_eq!(group.state.audit_verify(), Ok(group.state.audit_head()));
@@ -243,7 +253,7 @@ fn the_oldest_are_dropped_and_the_rest_still_follows_from_them() {
 
 #[test]
 fn a_token_with_limits_keeps_them_until_it_is_revoked() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     let id = Uuid::from_u128(77);
     let scope = TokenScope {
         fleets: vec![FleetName::default_fleet()],
@@ -253,17 +263,17 @@ fn a_token_with_limits_keeps_them_until_it_is_revoked() {
     let record = TokenRecord {
         id,
         name: "deploy".into(),
-        role: Role::Operator,
+        role: TokenRole::Operator,
         sha256: Digest([7; 32]),
         created_by: "admin".into(),
         expires_ms: None,
     };
-    group.done(audited(Command::CreateScopedToken {
+    group.apply_ok(audited(Command::CreateScopedToken {
         record,
         scope: scope.clone(),
     }));
     assert_eq!(group.state.token_scope(id), Some(&scope));
-    let after = group.newest().after.clone().expect("told");
+    let after = group.last_audit_record().after.clone().expect("told");
     assert!(
         after.contains("fleet default") && after.contains("10 requests/s"),
         "{after}"
@@ -271,6 +281,6 @@ fn a_token_with_limits_keeps_them_until_it_is_revoked() {
     let loaded = ClusterState::from_records(group.state.records()).expect("its own records");
     assert_eq!(loaded.token_scope(id), Some(&scope));
     let by = "admin".into();
-    group.done(audited(Command::RevokeToken { id, by }));
+    group.apply_ok(audited(Command::RevokeToken { id, by }));
     assert_eq!(group.state.token_scope(id), None);
 }

@@ -1,7 +1,7 @@
 //! A fleet goes when nothing is left in it.
 
 use super::*;
-use crate::{EventKind, GatewayKind, JoinRole, SeriesKey, Tier};
+use crate::{EventKind, GatewayKind, JoinRole, SeriesKey, WindowTier};
 
 fn edge() -> FleetName {
     "edge".parse().expect("a name")
@@ -30,7 +30,7 @@ fn publish_edge(digest: u8) -> Command {
     let Command::Publish(publication) = publish(None, digest) else {
         unreachable!("it publishes");
     };
-    Command::Publish(Publication {
+    Command::Publish(VersionPublication {
         fleet: edge(),
         ..publication
     })
@@ -64,7 +64,11 @@ pub fn any_command() -> impl Strategy<Value = Command> {
             node_id: id(number),
             hold_seat,
         }),
-        (6..8u128, 1..5u64).prop_map(|(number, seq)| record(number, 1, vec![sample(seq, 3)])),
+        (6..8u128, 1..5u64).prop_map(|(number, seq)| record_samples(
+            number,
+            1,
+            vec![sample(seq, 3)]
+        )),
         (1..4u8).prop_map(publish_edge),
         (20..23u128).prop_map(join_token),
     ]
@@ -72,10 +76,10 @@ pub fn any_command() -> impl Strategy<Value = Command> {
 
 #[test]
 fn a_fleet_stays_while_a_node_is_in_it_or_on_its_way_back() {
-    let mut group = Group::begun();
-    group.done(create());
-    group.done(join_edge(1));
-    let in_use = Rejected::FleetInUse {
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(create());
+    group.apply_ok(join_edge(1));
+    let in_use = CommandError::FleetInUse {
         nodes: vec!["gw-1".into()],
         total: 1,
     };
@@ -84,22 +88,22 @@ fn a_fleet_stays_while_a_node_is_in_it_or_on_its_way_back() {
         node_id: id(1),
         hold_seat: true,
     };
-    group.done(stop);
+    group.apply_ok(stop);
     assert_eq!(group.apply(remove(edge())), Err(in_use));
-    group.pass(6 * 60_000);
-    assert_eq!(group.done(remove(edge())), Applied::Done);
-    let back = group.apply(join_edge(1));
-    assert_eq!(back, Err(Rejected::NoSuchFleet(edge())));
+    group.advance(6 * 60_000);
+    assert_eq!(group.apply_ok(remove(edge())), CommandOutput::Done);
+    let rejoined = group.apply(join_edge(1));
+    assert_eq!(rejoined, Err(CommandError::NoSuchFleet(edge())));
 }
 
 #[test]
 fn what_belongs_to_a_fleet_goes_with_it_and_nothing_else() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     group.publish(None, 9).expect("published");
-    group.done(create());
-    group.done(publish_edge(1));
-    group.done(join_token(20));
-    assert_eq!(group.done(remove(edge())), Applied::Done);
+    group.apply_ok(create());
+    group.apply_ok(publish_edge(1));
+    group.apply_ok(join_token(20));
+    assert_eq!(group.apply_ok(remove(edge())), CommandOutput::Done);
     assert_eq!(group.state.versions(&edge()).count(), 0);
     assert!(group.state.join_token(Uuid::from_u128(20)).is_none());
     let newest = group.state.events().next().expect("an event");
@@ -107,53 +111,59 @@ fn what_belongs_to_a_fleet_goes_with_it_and_nothing_else() {
     assert_eq!(newest.message, "maria removed fleet edge and its version");
     let default = FleetName::default_fleet();
     assert_eq!(group.state.versions(&default).count(), 1);
-    assert_eq!(group.apply(remove(default)), Err(Rejected::DefaultFleet));
+    assert_eq!(
+        group.apply(remove(default)),
+        Err(CommandError::DefaultFleet)
+    );
     let unknown = group.apply(remove(edge()));
-    assert_eq!(unknown, Err(Rejected::NoSuchFleet(edge())));
+    assert_eq!(unknown, Err(CommandError::NoSuchFleet(edge())));
     // One of the same name begins anew.
-    group.done(create());
-    let first = group.done(publish_edge(2));
-    assert!(matches!(first, Applied::Published { number: 1, .. }));
+    group.apply_ok(create());
+    let first = group.apply_ok(publish_edge(2));
+    assert!(matches!(first, CommandOutput::Published { number: 1, .. }));
 }
 
 #[test]
-fn the_sum_of_a_fleet_that_is_gone_does_not_come_back_with_late_minutes() {
-    let mut group = Group::begun();
-    group.done(create());
-    group.done(join_edge(1));
-    group.done(record(1, 1, vec![sample(1, 3)]));
-    group.done(Command::LeaveNode {
+fn late_minutes_do_not_recreate_the_total_of_a_removed_fleet() {
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(create());
+    group.apply_ok(join_edge(1));
+    group.apply_ok(record_samples(1, 1, vec![sample(1, 3)]));
+    group.apply_ok(Command::LeaveNode {
         node_id: id(1),
         hold_seat: false,
     });
-    group.done(remove(edge()));
-    group.pass(60 * 60_000);
-    let total = SeriesKey::of_fleet(Tier::FleetTotal, 0, &edge());
+    group.apply_ok(remove(edge()));
+    group.advance(60 * 60_000);
+    let total = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &edge());
     assert!(group.state.series(&total).is_none());
-    let hours = group.state.windows_from(Tier::FleetHour, 0);
+    let hours = group.state.windows_from(WindowTier::FleetHour, 0);
     assert_eq!(hours.count(), 1, "the minute was folded");
 }
 
 #[test]
-fn a_fleet_is_declared_for_a_gateway_and_takes_the_word_with_it() {
-    let mut group = Group::begun();
+fn a_declared_gateway_is_stored_and_removed_with_its_fleet() {
+    let mut group = TestCluster::bootstrapped();
     let declare = |gateway| Command::DeclareFleet {
         name: edge(),
         gateway,
         by: "maria".into(),
     };
     assert_eq!(declare(GatewayKind::Krakend).needs_level(), 11);
-    assert_eq!(group.done(declare(GatewayKind::Krakend)), Applied::Done);
-    let again = group.done(declare(GatewayKind::Krakend));
-    assert_eq!(again, Applied::Unchanged);
-    assert_eq!(group.done(create()), Applied::Unchanged);
+    assert_eq!(
+        group.apply_ok(declare(GatewayKind::Krakend)),
+        CommandOutput::Done
+    );
+    let repeated = group.apply_ok(declare(GatewayKind::Krakend));
+    assert_eq!(repeated, CommandOutput::Unchanged);
+    assert_eq!(group.apply_ok(create()), CommandOutput::Unchanged);
     let declared = group.state.declared_gateway(&edge());
     assert_eq!(declared, Some(GatewayKind::Krakend));
-    group.done(declare(GatewayKind::Embedded));
-    let read = ClusterState::from_records(group.state.records()).expect("readable");
-    let declared = read.declared_gateway(&edge());
+    group.apply_ok(declare(GatewayKind::Embedded));
+    let loaded = ClusterState::from_records(group.state.records()).expect("readable");
+    let declared = loaded.declared_gateway(&edge());
     assert_eq!(declared, Some(GatewayKind::Embedded));
-    group.done(remove(edge()));
-    group.done(create());
+    group.apply_ok(remove(edge()));
+    group.apply_ok(create());
     assert_eq!(group.state.declared_gateway(&edge()), None);
 }

@@ -5,56 +5,56 @@ use crate::state::former_nodes::MAX_FORMER_NODES;
 
 const DAY: u64 = 86_400_000;
 
-fn begun() -> Group {
-    let mut group = Group::begun();
-    group.done(license(10_000, START * 2));
+fn setup() -> TestCluster {
+    let mut group = TestCluster::bootstrapped();
+    group.apply_ok(install_license(10_000, START * 2));
     group
 }
 
 /// It registers, reports, and is stopped.
-fn come_and_go(group: &mut Group, number: u128) {
+fn join_report_and_stop(group: &mut TestCluster, number: u128) {
     group.join(number).expect("a seat");
-    group.done(record(number, 1, vec![sample(1, 10)]));
+    group.apply_ok(record_samples(number, 1, vec![sample(1, 10)]));
     stop(group, number);
 }
 
-fn stop(group: &mut Group, number: u128) {
-    group.done(Command::LeaveNode {
+fn stop(group: &mut TestCluster, number: u128) {
+    group.apply_ok(Command::LeaveNode {
         node_id: id(number),
         hold_seat: true,
     });
 }
 
 #[test]
-fn a_removed_node_keeps_its_name_for_as_long_as_there_are_figures_of_it() {
-    let mut group = begun();
-    come_and_go(&mut group, 1);
-    group.pass(2 * DAY);
+fn a_removed_node_keeps_its_name_for_as_long_as_it_has_statistics() {
+    let mut group = setup();
+    join_report_and_stop(&mut group, 1);
+    group.advance(2 * DAY);
     assert!(group.state.node(id(1)).is_none());
     assert_eq!(group.state.node_name(id(1)), Some("gw-1"));
-    let read = ClusterState::from_records(bytes(&group.state)).expect("its own records");
-    let former = read.former_node(id(1)).expect("it is in snapshots");
+    let loaded = ClusterState::from_records(snapshot(&group.state)).expect("its own records");
+    let former = loaded.former_node(id(1)).expect("it is in snapshots");
     assert_eq!(former.fleet, FleetName::default_fleet());
     assert_eq!(former.removed_ms, START);
     assert_eq!(former.reason, "stopped by its operator");
-    let figures = |group: &Group| {
-        let mut hours = group.state.windows_from(crate::Tier::NodeHour, 0);
+    let has_statistics = |group: &TestCluster| {
+        let mut hours = group.state.windows_from(crate::WindowTier::NodeHour, 0);
         hours.any(|(key, _)| key.node_id == id(1))
     };
-    assert!(figures(&group));
-    group.pass(28 * DAY);
+    assert!(has_statistics(&group));
+    group.advance(28 * DAY);
     assert_eq!(group.state.node_name(id(1)), Some("gw-1"));
-    group.pass(DAY);
-    assert!(!figures(&group));
+    group.advance(DAY);
+    assert!(!has_statistics(&group));
     assert_eq!(group.state.node_name(id(1)), None);
 }
 
 #[test]
-fn a_node_that_was_given_up_is_remembered_with_the_reason_and_one_that_is_back_is_no_former_one() {
-    let mut group = begun();
+fn a_reaped_node_is_recorded_with_the_reason_until_it_returns() {
+    let mut group = setup();
     group.join(1).expect("a seat");
-    group.done(record(1, 1, vec![sample(1, 10)]));
-    group.done(Command::SetNodeState {
+    group.apply_ok(record_samples(1, 1, vec![sample(1, 10)]));
+    group.apply_ok(Command::SetNodeState {
         node_id: id(1),
         from: NodeState::Active,
         from_since_ms: START,
@@ -69,19 +69,19 @@ fn a_node_that_was_given_up_is_remembered_with_the_reason_and_one_that_is_back_i
 
 #[test]
 fn nobody_remembers_a_node_that_never_reported() {
-    let mut group = begun();
+    let mut group = setup();
     group.join(1).expect("a seat");
     stop(&mut group, 1);
-    group.pass(2 * DAY);
+    group.advance(2 * DAY);
     assert_eq!(group.state.former_nodes().count(), 0);
 }
 
 #[test]
-fn beyond_the_bound_the_one_that_went_first_is_forgotten() {
-    let mut group = begun();
+fn beyond_the_limit_the_oldest_former_node_is_evicted() {
+    let mut group = setup();
     for number in 0..=MAX_FORMER_NODES as u128 {
         group.now += 1;
-        come_and_go(&mut group, number + 1);
+        join_report_and_stop(&mut group, number + 1);
     }
     assert_eq!(group.state.former_nodes().count(), MAX_FORMER_NODES);
     assert!(group.state.former_node(id(1)).is_none());

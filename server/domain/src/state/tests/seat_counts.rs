@@ -1,27 +1,27 @@
 //! The kept count of seats is what a look at every node gives.
 
 use super::*;
-use crate::Seat;
+use crate::SeatStatus;
 
 const NODES: u128 = 8;
 const DAY: u64 = 86_400_000;
 
 /// What happens next, and how long after the last.
 #[derive(Clone, Debug)]
-enum Step {
+enum SeatTestStep {
     Join(u128),
     Leave(u128, bool),
-    Goes(u128, NodeState),
+    SetState(u128, NodeState),
     Tick,
     /// Long enough for records of removed nodes to go.
-    Months,
+    LongIdle,
     /// The clock jumps ahead, and an operator believes it: stamps move.
-    Jump(bool),
+    ClockJump(bool),
     /// A manager starts from records.
     Reload,
 }
 
-fn any_step() -> impl Strategy<Value = Step> {
+fn any_step() -> impl Strategy<Value = SeatTestStep> {
     let node = || 1..=NODES;
     let state = prop_oneof![
         Just(NodeState::Active),
@@ -30,24 +30,24 @@ fn any_step() -> impl Strategy<Value = Step> {
         Just(NodeState::Removed),
     ];
     prop_oneof![
-        4 => node().prop_map(Step::Join),
-        3 => (node(), any::<bool>()).prop_map(|(node, hold)| Step::Leave(node, hold)),
-        4 => (node(), state).prop_map(|(node, to)| Step::Goes(node, to)),
-        1 => Just(Step::Tick),
-        1 => Just(Step::Months),
-        1 => any::<bool>().prop_map(Step::Jump),
-        1 => Just(Step::Reload),
+        4 => node().prop_map(SeatTestStep::Join),
+        3 => (node(), any::<bool>()).prop_map(|(node, hold)| SeatTestStep::Leave(node, hold)),
+        4 => (node(), state).prop_map(|(node, to)| SeatTestStep::SetState(node, to)),
+        1 => Just(SeatTestStep::Tick),
+        1 => Just(SeatTestStep::LongIdle),
+        1 => any::<bool>().prop_map(SeatTestStep::ClockJump),
+        1 => Just(SeatTestStep::Reload),
     ]
 }
 
-fn take(group: &mut Group, step: Step) {
+fn apply_step(group: &mut TestCluster, step: SeatTestStep) {
     match step {
-        Step::Join(node) => drop(group.join(node)),
-        Step::Leave(node, hold_seat) => drop(group.apply(Command::LeaveNode {
+        SeatTestStep::Join(node) => drop(group.join(node)),
+        SeatTestStep::Leave(node, hold_seat) => drop(group.apply(Command::LeaveNode {
             node_id: id(node),
             hold_seat,
         })),
-        Step::Goes(node, to) => {
+        SeatTestStep::SetState(node, to) => {
             let Some(record) = group.state.node(id(node)).cloned() else {
                 return;
             };
@@ -59,28 +59,28 @@ fn take(group: &mut Group, step: Step) {
                 reason: "test".into(),
             }));
         }
-        Step::Tick => drop(group.apply(Command::Tick)),
-        Step::Months => group.pass(40 * DAY),
-        Step::Jump(believed) => {
+        SeatTestStep::Tick => drop(group.apply(Command::Tick)),
+        SeatTestStep::LongIdle => group.advance(40 * DAY),
+        SeatTestStep::ClockJump(is_confirmed) => {
             group.now += 400 * DAY;
             drop(group.apply(Command::Tick));
-            drop(group.apply(match believed {
+            drop(group.apply(match is_confirmed {
                 true => Command::ConfirmClock { by: "test".into() },
                 false => Command::Tick,
             }));
-            if !believed {
+            if !is_confirmed {
                 group.now -= 400 * DAY;
                 drop(group.apply(Command::ResetClock { by: "test".into() }));
             }
         }
-        Step::Reload => {
-            let loaded = ClusterState::from_records(bytes(&group.state));
+        SeatTestStep::Reload => {
+            let loaded = ClusterState::from_records(snapshot(&group.state));
             group.state = loaded.expect("its own records");
         }
     }
 }
 
-fn counted(state: &ClusterState, now: u64) -> u32 {
+fn count_by_scan(state: &ClusterState, now: u64) -> u32 {
     let now = state.decision_time(now);
     state.nodes().filter(|node| node.seat.is_taken(now)).count() as u32
 }
@@ -89,22 +89,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn the_kept_count_of_seats_is_that_of_a_look_at_every_node(
+    fn the_incremental_seat_count_equals_a_scan_of_all_nodes(
         steps in proptest::collection::vec((0..200_000u64, any_step()), 1..60),
     ) {
-        let mut group = Group::begun();
-        group.done(license(6, START + 4_000 * DAY));
+        let mut group = TestCluster::bootstrapped();
+        group.apply_ok(install_license(6, START + 4_000 * DAY));
         for (pause_ms, step) in steps {
             group.now += pause_ms;
-            take(&mut group, step);
+            apply_step(&mut group, step);
             // Kept seats get free without a command.
-            let kept = group.state.nodes().filter_map(|node| match node.seat {
-                Seat::HeldUntil(until) => Some(until),
+            let reservations = group.state.nodes().filter_map(|node| match node.seat {
+                SeatStatus::HeldUntil(until) => Some(until),
                 _ => None,
             });
-            let moments: Vec<u64> = kept.flat_map(|until| [until - 1, until]).collect();
-            for now in [group.now, group.now + 300_000].into_iter().chain(moments) {
-                prop_assert_eq!(group.state.seats_used(now), counted(&group.state, now), "at {}", now);
+            let boundaries: Vec<u64> = reservations.flat_map(|until| [until - 1, until]).collect();
+            for now in [group.now, group.now + 300_000].into_iter().chain(boundaries) {
+                prop_assert_eq!(group.state.seats_used(now), count_by_scan(&group.state, now), "at {}", now);
             }
         }
     }

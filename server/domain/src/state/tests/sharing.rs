@@ -2,12 +2,14 @@ use super::*;
 
 #[test]
 fn what_two_states_have_in_common_is_in_memory_once() {
-    let mut group = Group::begun();
+    let mut group = TestCluster::bootstrapped();
     group.publish(None, 1).expect("published");
     let before = group.state.clone();
     group.publish(Some(Digest([1; 32])), 2).expect("published");
-    let replaced = before.replaced_by(bytes(&group.state)).expect("readable");
-    assert_eq!(bytes(&replaced), bytes(&group.state));
+    let replaced = before
+        .rebuild_from_records(snapshot(&group.state))
+        .expect("readable");
+    assert_eq!(snapshot(&replaced), snapshot(&group.state));
     let fleet = FleetName::default_fleet();
     let [old, new] = [&before, &replaced].map(|it| it.version(&fleet, 1).expect("kept"));
     assert!(Arc::ptr_eq(old, new));
@@ -22,18 +24,18 @@ proptest! {
         commands in proptest::collection::vec((0..100_000u64, any_command()), 1..60),
         cut in 0..60usize,
     ) {
-        let mut group = Group::forming();
+        let mut group = TestCluster::forming();
         let mut before = group.state.clone();
         let half = commands.len() / 2;
-        for (at, (step, command)) in commands[..half].iter().enumerate() {
-            if at == cut {
+        for (index, (step, command)) in commands[..half].iter().enumerate() {
+            if index == cut {
                 before = group.state.clone();
             }
             group.now += step;
             let _ = group.apply(command.clone());
         }
-        let mut replaced = Group {
-            state: before.replaced_by(bytes(&group.state)).expect("readable"),
+        let mut replaced = TestCluster {
+            state: before.rebuild_from_records(snapshot(&group.state)).expect("readable"),
             ..group
         };
         prop_assert_eq!(replaced.state.series_bytes(), group.state.series_bytes());
@@ -42,6 +44,6 @@ proptest! {
             replaced.now += step;
             prop_assert_eq!(group.apply(command.clone()), replaced.apply(command.clone()));
         }
-        prop_assert_eq!(bytes(&group.state), bytes(&replaced.state));
+        prop_assert_eq!(snapshot(&group.state), snapshot(&replaced.state));
     }
 }

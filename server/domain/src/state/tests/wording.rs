@@ -1,16 +1,16 @@
 //! Stored texts follow the feature level.
 
 use super::{
-    troubles::{register_manager, remove_manager},
+    incidents::{register_manager, remove_manager},
     *,
 };
 
-fn stored_at(level: u32) -> [String; 4] {
-    let mut group = Group::forming();
-    group.raise(level);
+fn texts_at_level(level: u32) -> [String; 4] {
+    let mut group = TestCluster::forming();
+    group.raise_level(level);
     group.join(1).expect("a seat");
-    group.done(register_manager());
-    group.done(Command::CreateToken(TokenRecord {
+    group.apply_ok(register_manager());
+    group.apply_ok(Command::CreateToken(TokenRecord {
         name: "maria".into(),
         ..token(40)
     }));
@@ -19,18 +19,18 @@ fn stored_at(level: u32) -> [String; 4] {
         draining,
         by: "maria".into(),
     };
-    group.done(drain(true));
+    group.apply_ok(drain(true));
     let node = group.state.node(id(1)).expect("a node").name.clone();
-    let one = group.state.nodes_worded(1);
-    let mut told = |command| {
-        group.done(command);
+    let one = group.state.format_node_count(1);
+    let mut message_of = |command| {
+        group.apply_ok(command);
         let event = group.state.events().next().expect("an event");
         event.message.replace(&node, "NODE")
     };
     [
-        told(drain(false)),
-        told(remove_manager("maria")),
-        told(remove_manager("silent for 9 s")),
+        message_of(drain(false)),
+        message_of(remove_manager("maria")),
+        message_of(remove_manager("silent for 9 s")),
         one,
     ]
 }
@@ -39,7 +39,7 @@ fn stored_at(level: u32) -> [String; 4] {
 fn a_group_stores_the_released_texts_until_its_level_is_raised() {
     let silent = "manager-4 was removed: silent for 9 s";
     assert_eq!(
-        stored_at(10),
+        texts_at_level(10),
         [
             "maria let NODE take traffic again",
             "manager-4 was removed: maria",
@@ -48,7 +48,7 @@ fn a_group_stores_the_released_texts_until_its_level_is_raised() {
         ]
     );
     assert_eq!(
-        stored_at(11),
+        texts_at_level(11),
         [
             "maria undrained NODE",
             "maria removed manager-4",

@@ -8,7 +8,8 @@ use axum::{
 };
 use krakend_bundle::preview_digest;
 use krakend_domain::{
-    Capability, ClusterState, Digest, FleetName, GatewayKind, NodeRecord, NodeState, PROFILE_LEVEL,
+    ClusterState, Digest, FleetName, GatewayKind, NodeCapability, NodeRecord, NodeState,
+    PROFILE_LEVEL,
 };
 use krakend_gateway::{Finding, Report, Severity, may_have_wildcards, unprotected};
 use serde::Deserialize;
@@ -86,9 +87,9 @@ async fn require_capabilities(
     body: &Bytes,
 ) -> Result<(), Failure> {
     let lacks =
-        |required: &BTreeSet<Capability>| api.group.look(|state| lack(state, fleet, required));
+        |required: &BTreeSet<NodeCapability>| api.group.look(|state| lack(state, fleet, required));
     // An upgraded fleet has them all, and then the document need not be parsed.
-    if lacks(&Capability::ALL.into()).is_none() {
+    if lacks(&NodeCapability::ALL.into()).is_none() {
         return Ok(());
     }
     let body = body.clone();
@@ -105,7 +106,7 @@ async fn require_capabilities(
 fn lack(
     state: &ClusterState,
     fleet: &FleetName,
-    required: &BTreeSet<Capability>,
+    required: &BTreeSet<NodeCapability>,
 ) -> Option<Failure> {
     required.iter().find_map(|&capability| {
         let (feature, level) = (capability.description(), state.meta().feature_level);

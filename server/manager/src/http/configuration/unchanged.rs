@@ -43,7 +43,7 @@ fn served<'a>(state: &'a ClusterState, submission: &Submission) -> Option<&'a Ve
     if state.serving_version(&newest.fleet) != newest.number {
         let rollout = state.rollout_of(&newest.fleet, newest.number)?;
         let has_other_options = submission.options.changes(state.judge_options(rollout));
-        if !rollout.is_under_way() || submission.how.urgent.is_some() || has_other_options {
+        if !rollout.is_in_progress() || submission.how.urgent.is_some() || has_other_options {
             return None;
         }
     }

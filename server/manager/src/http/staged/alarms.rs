@@ -1,7 +1,9 @@
 //! What monitoring hears of staged rollouts. Waiting for traffic or for approval calls nobody.
 
 use krakend_api as api;
-use krakend_domain::{Change, ClusterState, Millis, Phase, Reason, Rollout, WATCH_MS, plural};
+use krakend_domain::{
+    ClusterState, Millis, Rollout, RolloutChange, RolloutPhase, RolloutReason, WATCH_MS, plural,
+};
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
@@ -23,48 +25,48 @@ fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Al
     let (switched, nodes) = shown::switched(state, rollout);
     let on = format!("{switched} of {}", plural(nodes, "node"));
     let (abort, resume) = (rollout.command("abort"), rollout.command("resume"));
-    let hurt = match reason.hurts_clients() && switched > 0 {
+    let hurt = match reason.affects_clients() && switched > 0 {
         true => "Clients are affected",
         false => "Clients are not known to be affected",
     };
     let way_out = match rollout.change {
-        Change::Restart => format!("`{abort}` ends it"),
+        RolloutChange::Restart => format!("`{abort}` ends it"),
         _ => format!("`{abort}` goes back"),
     };
-    let unconfirmed = state.unconfirmed_returns(rollout);
+    let unconfirmed = state.unconfirmed_rollbacks(rollout);
     let (kind, what, next) = match (rollout.phase, reason) {
-        (Phase::RolledBack, _) if !unconfirmed.is_empty() => (
+        (RolloutPhase::RolledBack, _) if !unconfirmed.is_empty() => (
             "rollout-halted",
             format!("failed, and {} did not confirm the way back", shown::names(&unconfirmed)),
             "Clients may still be affected: `krakend-cluster-manager nodes show` says why; drain or restart the node".into(),
         ),
-        (_, Reason::Paused { .. } | Reason::Aborted { .. }) => return None,
-        (_, Reason::Backend { .. }) => (
+        (_, RolloutReason::Paused { .. } | RolloutReason::Aborted { .. }) => return None,
+        (_, RolloutReason::Backend { .. }) => (
             "rollout-paused",
             format!("is paused on {on}"),
             format!("It goes on when the backend recovers, or with `{resume}`"),
         ),
-        (_, Reason::CheckUnreachable { .. }) => (
+        (_, RolloutReason::CheckUnreachable { .. }) => (
             "rollout-paused",
             format!("is paused on {on}"),
             format!("It goes on when the check responds, or with `{resume}`"),
         ),
-        (Phase::Halted, _) => (
+        (RolloutPhase::Halted, _) => (
             "rollout-halted",
             format!("halted on {on}"),
             format!("{hurt}; {way_out}"),
         ),
-        (Phase::Complete, _) => (
+        (RolloutPhase::Complete, _) => (
             "rollout-regressed",
             format!("is on {on} and serves worse than the fleet did before"),
             format!("{hurt}; unless a backend is to blame, {way_out}"),
         ),
-        (Phase::RollingBack, _) => (
+        (RolloutPhase::RollingBack, _) => (
             "rollout-rolled-back",
             format!("failed and is going back, still on {on}"),
             hurt.into(),
         ),
-        (Phase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
+        (RolloutPhase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
             "rollout-rolled-back",
             format!("failed, and the fleet serves v{}", state.serving_version(&rollout.fleet)),
             format!(

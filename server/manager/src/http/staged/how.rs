@@ -4,7 +4,10 @@ use std::str::FromStr;
 
 use axum::http::StatusCode;
 use krakend_api as api;
-use krakend_domain::{How, JudgeOptions, OnFailure, Policy, PolicyError, Rules, WhenQuiet};
+use krakend_domain::{
+    FailureAction, JudgeOptions, LowTrafficAction, PolicyError, RolloutOptions, RolloutPolicy,
+    RolloutRules,
+};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -44,7 +47,7 @@ pub struct HowQuery {
 }
 
 impl HowQuery {
-    pub fn read(self, caller: &Caller) -> Result<How, Failure> {
+    pub fn read(self, caller: &Caller) -> Result<RolloutOptions, Failure> {
         let reason = self.now.as_deref().map(str::trim);
         if reason.is_some_and(|it| it.is_empty() || it.chars().count() > MAX_TEXT) {
             let text = format!("`now` must say why, in at most {MAX_TEXT} characters");
@@ -67,12 +70,12 @@ impl HowQuery {
             let text = "`now` skips canary, batches, verification and approval: leave out either `now` or those";
             return Err(bad_policy(text));
         }
-        Ok(How {
+        Ok(RolloutOptions {
             policy,
             urgent: reason.map(Into::into),
             removals_confirmed: self.confirm_removals.unwrap_or(false),
             attended: caller.origin.web || self.attended.unwrap_or(false),
-            ..How::default()
+            ..RolloutOptions::default()
         })
     }
 }
@@ -82,7 +85,7 @@ pub(super) fn bad_policy(text: impl Into<String>) -> Failure {
 }
 
 /// What makes a request another one under the same Idempotency-Key; empty where it asks for nothing special.
-pub fn in_request(how: &How, options: &JudgeOptions) -> Vec<u8> {
+pub fn in_request(how: &RolloutOptions, options: &JudgeOptions) -> Vec<u8> {
     let mut bytes = Vec::new();
     if how.wants_stages() {
         bytes.extend(postcard::to_stdvec(&(&how.policy, &how.urgent)).unwrap_or_default());
@@ -101,30 +104,30 @@ fn field<T: FromStr<Err = PolicyError>>(
     read.map_err(|error| bad_policy(format!("{name}: {error}")))
 }
 
-pub fn policy(asked: api::RolloutPolicy) -> Result<Policy, Failure> {
-    let policy = Policy {
+pub fn policy(asked: api::RolloutPolicy) -> Result<RolloutPolicy, Failure> {
+    let policy = RolloutPolicy {
         recommended: asked.recommended,
         canary: field("canary", asked.canary)?,
         batches: field("batches", asked.batches)?,
         max_unavailable: field("max_unavailable", asked.max_unavailable)?,
         verify_s: asked.verify_s,
         on_failure: asked.on_failure.map(|it| match it {
-            api::OnFailure::RollBack => OnFailure::RollBack,
-            api::OnFailure::Halt => OnFailure::Halt,
+            api::OnFailure::RollBack => FailureAction::RollBack,
+            api::OnFailure::Halt => FailureAction::Halt,
         }),
         approval: asked.approval,
         node_deadline_s: asked.node_deadline_s,
         when_quiet: asked.when_quiet.map(|it| match it {
-            api::WhenQuiet::Wait => WhenQuiet::Wait,
-            api::WhenQuiet::Proceed => WhenQuiet::Proceed,
+            api::WhenQuiet::Wait => LowTrafficAction::Wait,
+            api::WhenQuiet::Proceed => LowTrafficAction::Proceed,
         }),
     };
-    let checked = policy.check();
+    let checked = policy.validate();
     checked.map_err(|error| bad_policy(error.to_string()))?;
     Ok(policy)
 }
 
-pub fn shown_policy(policy: &Policy) -> api::RolloutPolicy {
+pub fn shown_policy(policy: &RolloutPolicy) -> api::RolloutPolicy {
     api::RolloutPolicy {
         recommended: policy.recommended,
         canary: policy.canary.as_ref().map(ToString::to_string),
@@ -138,7 +141,7 @@ pub fn shown_policy(policy: &Policy) -> api::RolloutPolicy {
     }
 }
 
-pub fn shown_rules(rules: &Rules) -> api::RolloutRules {
+pub fn shown_rules(rules: &RolloutRules) -> api::RolloutRules {
     api::RolloutRules {
         has_canary: rules.has_canary,
         max_unavailable: rules.max_unavailable,
@@ -150,16 +153,16 @@ pub fn shown_rules(rules: &Rules) -> api::RolloutRules {
     }
 }
 
-fn on_failure(it: OnFailure) -> api::OnFailure {
+fn on_failure(it: FailureAction) -> api::OnFailure {
     match it {
-        OnFailure::RollBack => api::OnFailure::RollBack,
-        OnFailure::Halt => api::OnFailure::Halt,
+        FailureAction::RollBack => api::OnFailure::RollBack,
+        FailureAction::Halt => api::OnFailure::Halt,
     }
 }
 
-fn when_quiet(it: WhenQuiet) -> api::WhenQuiet {
+fn when_quiet(it: LowTrafficAction) -> api::WhenQuiet {
     match it {
-        WhenQuiet::Wait => api::WhenQuiet::Wait,
-        WhenQuiet::Proceed => api::WhenQuiet::Proceed,
+        LowTrafficAction::Wait => api::WhenQuiet::Wait,
+        LowTrafficAction::Proceed => api::WhenQuiet::Proceed,
     }
 }

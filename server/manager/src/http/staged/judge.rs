@@ -9,7 +9,7 @@ use axum::{
     response::Response,
 };
 use krakend_api as api;
-use krakend_domain::{Command, Expectation, JudgeOptions, JudgeSettings, PolicyError};
+use krakend_domain::{Command, ExpectedFinding, JudgeOptions, JudgeSettings, PolicyError};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -62,13 +62,15 @@ impl JudgeQuery {
                 exclude: split(self.exclude.as_deref()),
             })?,
         };
-        options.check().map_err(|it| bad_policy(it.to_string()))?;
+        options
+            .validate()
+            .map_err(|it| bad_policy(it.to_string()))?;
         Ok(options)
     }
 }
 
 /// The value of the parameter `expect`.
-pub fn expectations(list: Option<&str>) -> Result<Vec<Expectation>, Failure> {
+pub fn expectations(list: Option<&str>) -> Result<Vec<ExpectedFinding>, Failure> {
     parse_each("expect", &split(list))
 }
 
@@ -108,7 +110,9 @@ fn settings(asked: &api::JudgeSettings) -> Result<JudgeSettings, Failure> {
         warm_up_s: asked.warm_up_s,
         exclude: parse_each("exclude", &asked.exclude)?,
     };
-    settings.check().map_err(|it| bad_policy(it.to_string()))?;
+    settings
+        .validate()
+        .map_err(|it| bad_policy(it.to_string()))?;
     Ok(settings)
 }
 

@@ -17,7 +17,10 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Action, Applied, Command, FleetName, GatewayKind, Rejected, Retry, Topic};
+use krakend_domain::{
+    Command, CommandError, CommandOutput, FleetName, GatewayKind, RolloutAction, RolloutRetry,
+    WatchTopic,
+};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -35,7 +38,7 @@ use super::{
 use how::HowQuery;
 use judge::JudgeQuery;
 
-const TOPICS: [Topic; 2] = [Topic::Fleets, Topic::Nodes];
+const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
 
 /// Staged rollouts, newest first
 ///
@@ -86,7 +89,7 @@ pub async fn show(
     let view = view(&api, &read, &TOPICS).await?;
     existing(&view.state, &fleet)?;
     let rollout = view.state.rollout(&fleet, id);
-    let rollout = rollout.ok_or(Rejected::NoSuchRollout(id))?;
+    let rollout = rollout.ok_or(CommandError::NoSuchRollout(id))?;
     Ok(answer(&view, shown::whole(&view.state, rollout)))
 }
 
@@ -123,7 +126,7 @@ pub async fn begin(
             api::GatewayKind::Krakend => GatewayKind::Krakend,
             api::GatewayKind::Embedded => GatewayKind::Embedded,
         }),
-        how: Box::new(how),
+        options: Box::new(how),
         by: caller.name.clone(),
     };
     let command = command.with_judge_options(options);
@@ -183,7 +186,7 @@ pub async fn steer(
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let action = Action::ALL.into_iter().find(|it| it.verb() == verb);
+    let action = RolloutAction::ALL.into_iter().find(|it| it.verb() == verb);
     let action = action.ok_or_else(|| {
         Failure::not_found("a rollout's actions are pause, resume, approve, abort and retry")
     })?;
@@ -199,11 +202,11 @@ pub async fn steer(
             by: caller.name.clone(),
             attended: how.attended,
         }
-    } else if action == Action::Retry {
-        let retry = Retry {
+    } else if action == RolloutAction::Retry {
+        let retry = RolloutRetry {
             fleet: fleet.clone(),
             id,
-            how,
+            options: how,
             accept,
             by: caller.name.clone(),
         };
@@ -233,7 +236,7 @@ async fn told(
     written: &Written,
     status: StatusCode,
 ) -> Result<Response, Failure> {
-    let Applied::Rollout { id } = written.applied else {
+    let CommandOutput::Rollout { id } = written.applied else {
         let text = "unexpected result of a rollout's command";
         return Err(Failure::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -243,6 +246,6 @@ async fn told(
     };
     let state = linearizable(api, deadline(headers)?).await?.state;
     let rollout = state.rollout(fleet, id);
-    let rollout = rollout.ok_or(Rejected::NoSuchRollout(id))?;
+    let rollout = rollout.ok_or(CommandError::NoSuchRollout(id))?;
     Ok(written.label((status, Json(shown::summary(&state, rollout))).into_response()))
 }

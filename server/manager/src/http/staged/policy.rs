@@ -10,7 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_domain::{Change, ClusterState, Command, FleetName, How, Topic, plan_batches};
+use krakend_domain::{
+    ClusterState, Command, FleetName, RolloutChange, RolloutOptions, WatchTopic, plan_batches,
+};
 
 use super::{checks::shown_check, how, judge::shown_settings, shown};
 use crate::http::{
@@ -29,7 +31,14 @@ fn of(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     let judge = state.fleet_judge(fleet);
     let checks = judge.checks.iter();
     let policy = state.policy(fleet);
-    let plan = policy.map(|_| plan_batches(state, (fleet, Change::Version), &How::default(), &[]));
+    let plan = policy.map(|_| {
+        plan_batches(
+            state,
+            (fleet, RolloutChange::Version),
+            &RolloutOptions::default(),
+            &[],
+        )
+    });
     api::FleetPolicy {
         fleet: fleet.to_string(),
         policy: policy.map(how::shown_policy),
@@ -64,7 +73,7 @@ pub async fn show(
     read: Read,
 ) -> Result<Response, Failure> {
     let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[Topic::Fleets, Topic::Nodes]).await?;
+    let view = view(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
     existing(&view.state, &fleet)?;
     Ok(answer(&view, of(&view.state, &fleet)))
 }

@@ -2,14 +2,15 @@
 
 use krakend_api as api;
 use krakend_domain::{
-    Action, Change, ClusterState, Comparison, ComparisonDetails, Figures, Freeze, Member,
-    NodeRecord, NodeState, Note, Phase, Reason, Rollout, plural,
+    BatchMember, ClusterState, ComparisonDetails, JudgeNote, NodeRecord, NodeState,
+    ResponseMetrics, Rollout, RolloutAction, RolloutChange, RolloutFreeze, RolloutPhase,
+    RolloutReason, TrafficComparison, plural,
 };
 
 use super::{how::shown_rules, judge::shown_settings};
 use crate::{clock::rfc3339, http::present};
 
-pub fn freeze(freeze: &Freeze) -> api::Freeze {
+pub fn freeze(freeze: &RolloutFreeze) -> api::Freeze {
     api::Freeze {
         by: freeze.by.clone(),
         reason: freeze.reason.clone(),
@@ -21,35 +22,39 @@ pub fn phase(rollout: &Rollout) -> api::RolloutPhase {
     use api::RolloutPhase as Shown;
     match rollout.phase {
         _ if rollout.is_paused() => Shown::Paused,
-        Phase::Preparing => Shown::Pending,
-        Phase::Switching if rollout.at == 0 && rollout.rules.has_canary => Shown::Canary,
-        Phase::Switching => Shown::Rolling,
-        Phase::Verifying => Shown::Verifying,
-        Phase::AwaitingApproval => Shown::AwaitingApproval,
-        Phase::Halted => Shown::Halted,
-        Phase::RollingBack => Shown::RollingBack,
-        Phase::RolledBack => Shown::RolledBack,
-        Phase::Complete => Shown::Complete,
-        Phase::Superseded => Shown::Superseded,
+        RolloutPhase::Preparing => Shown::Pending,
+        RolloutPhase::Switching if rollout.batch_index == 0 && rollout.rules.has_canary => {
+            Shown::Canary
+        }
+        RolloutPhase::Switching => Shown::Rolling,
+        RolloutPhase::Verifying => Shown::Verifying,
+        RolloutPhase::AwaitingApproval => Shown::AwaitingApproval,
+        RolloutPhase::Halted => Shown::Halted,
+        RolloutPhase::RollingBack => Shown::RollingBack,
+        RolloutPhase::RolledBack => Shown::RolledBack,
+        RolloutPhase::Complete => Shown::Complete,
+        RolloutPhase::Superseded => Shown::Superseded,
     }
 }
 
 pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
     let (switched, nodes) = switched(state, rollout);
     let (change, gateway) = match rollout.change {
-        Change::Version => (api::RolloutChange::Version, None),
-        Change::Restart => (api::RolloutChange::Restart, None),
-        Change::Gateway(kind) => (api::RolloutChange::Gateway, Some(present::gateway(kind))),
+        RolloutChange::Version => (api::RolloutChange::Version, None),
+        RolloutChange::Restart => (api::RolloutChange::Restart, None),
+        RolloutChange::Gateway(kind) => (api::RolloutChange::Gateway, Some(present::gateway(kind))),
     };
-    let actions = Action::ALL.into_iter().filter(|it| rollout.allows(*it));
+    let actions = RolloutAction::ALL
+        .into_iter()
+        .filter(|it| rollout.allows(*it));
     let actions = actions.map(|action| match action {
-        Action::Pause => api::RolloutAction::Pause,
-        Action::Resume => api::RolloutAction::Resume,
-        Action::Approve => api::RolloutAction::Approve,
-        Action::Abort => api::RolloutAction::Abort,
-        Action::Retry => api::RolloutAction::Retry,
+        RolloutAction::Pause => api::RolloutAction::Pause,
+        RolloutAction::Resume => api::RolloutAction::Resume,
+        RolloutAction::Approve => api::RolloutAction::Approve,
+        RolloutAction::Abort => api::RolloutAction::Abort,
+        RolloutAction::Retry => api::RolloutAction::Retry,
     });
-    let unconfirmed = state.unconfirmed_returns(rollout);
+    let unconfirmed = state.unconfirmed_rollbacks(rollout);
     let notes = notes(state, rollout).map(|it| api::RolloutNote {
         kind: it.kind().into(),
         message: it.to_string(),
@@ -57,7 +62,7 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
     let blocking = blocking_nodes(state, rollout);
     api::RolloutSummary {
         blocking_nodes: blocking.iter().map(|it| it.name.clone()).collect(),
-        not_judged: rollout.phase == Phase::Complete && rollout.is_unjudged(),
+        not_judged: rollout.phase == RolloutPhase::Complete && rollout.is_unjudged(),
         notes: notes.collect(),
         unconfirmed_nodes: unconfirmed.iter().map(|it| it.name.clone()).collect(),
         id: rollout.id,
@@ -86,7 +91,7 @@ pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
 
 /// Nodes that have the change, and all that take part.
 pub fn switched(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
-    let has_it = |member: &&Member| match step(state, rollout, member) {
+    let has_it = |member: &&BatchMember| match step(state, rollout, member) {
         api::RolloutStep::Applied => true,
         api::RolloutStep::RollingBack => member.applied_ms.is_some(),
         _ => false,
@@ -96,24 +101,24 @@ pub fn switched(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
 }
 
 /// A suspicion matters only while it extends a window.
-fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item = &'s Note> {
-    let is_verifying = rollout.phase == Phase::Verifying;
+fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item = &'s JudgeNote> {
+    let is_verifying = rollout.phase == RolloutPhase::Verifying;
     let notes = state.comparison_details(rollout).into_iter();
     let notes = notes.flat_map(|it| &it.1.notes);
-    notes.filter(move |it| is_verifying || !matches!(it, Note::Suspected(_)))
+    notes.filter(move |it| is_verifying || !matches!(it, JudgeNote::Suspected(_)))
 }
 
 /// The members that are away, while they use up the allowance of unavailable nodes or are the last ones of their batch.
 fn blocking_nodes<'s>(state: &'s ClusterState, rollout: &Rollout) -> Vec<&'s NodeRecord> {
     let nodes = rollout.members().filter_map(|it| state.node(it.id));
     let away: Vec<_> = nodes.filter(|it| it.state != NodeState::Active).collect();
-    let batch = rollout.batches.get(rollout.at).into_iter();
+    let batch = rollout.batches.get(rollout.batch_index).into_iter();
     let mut waiting = batch
         .flat_map(|it| it.members())
         .filter(|it| it.ordered.is_none());
     let is_blocked = away.len() >= rollout.rules.max_unavailable as usize
         || waiting.any(|member| away.iter().any(|it| it.id == member.id));
-    if rollout.phase == Phase::Switching && is_blocked {
+    if rollout.phase == RolloutPhase::Switching && is_blocked {
         away
     } else {
         Vec::new()
@@ -128,7 +133,7 @@ fn sentence(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeRecord]
     let lacks_baseline = comparison.is_some_and(|it| it.lacks_baseline(min_requests));
     let is_extended =
         comparison.is_some_and(|it| it.until_ms >= it.since_ms + rollout.rules.verify_ms);
-    let suspicion = notes(state, rollout).find(|it| matches!(it, Note::Suspected(_)));
+    let suspicion = notes(state, rollout).find(|it| matches!(it, JudgeNote::Suspected(_)));
     let subject = rollout.subject();
     let on = format!("{switched} of {}", plural(nodes, "node"));
     let why = rollout
@@ -136,70 +141,76 @@ fn sentence(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeRecord]
         .as_ref()
         .map_or(String::new(), |it| format!(": {it}"));
     let was_tried = rollout.members().any(|it| it.ordered.is_some()) || !unconfirmed.is_empty();
-    let can_go_back = rollout.change != Change::Restart;
+    let can_go_back = rollout.change != RolloutChange::Restart;
     let back = match rollout.change {
-        Change::Version => format!(" to v{}", rollout.from),
+        RolloutChange::Version => format!(" to v{}", rollout.from),
         _ => String::new(),
     };
     match rollout.phase {
         _ if rollout.is_paused() => format!("Paused {subject} on {on}{why}"),
-        Phase::Preparing | Phase::Switching if nodes == 0 && rollout.change == Change::Version => {
+        RolloutPhase::Preparing | RolloutPhase::Switching
+            if nodes == 0 && rollout.change == RolloutChange::Version =>
+        {
             format!("Waiting for a node with a seat to try {subject} on")
         }
-        Phase::Preparing => format!("Preparing {subject} on {}", plural(nodes, "node")),
-        Phase::Switching if !blocking.is_empty() => format!(
+        RolloutPhase::Preparing => format!("Preparing {subject} on {}", plural(nodes, "node")),
+        RolloutPhase::Switching if !blocking.is_empty() => format!(
             "Holding {subject} on {on} for unreachable {}, at most for the node deadline of {} s",
             names(&blocking),
             rollout.rules.node_deadline_ms / 1_000
         ),
-        Phase::Switching if rollout.at == 0 && rollout.rules.has_canary => {
+        RolloutPhase::Switching if rollout.batch_index == 0 && rollout.rules.has_canary => {
             format!("Rolling out {subject} to the canary")
         }
-        Phase::Switching => format!("Rolling out {subject}: on {on}"),
-        Phase::Verifying if rollout.waits_for_traffic() && lacks_baseline => format!(
+        RolloutPhase::Switching => format!("Rolling out {subject}: on {on}"),
+        RolloutPhase::Verifying if rollout.waits_for_traffic() && lacks_baseline => format!(
             "Not judged: {subject} is on {on}, and there are no other or earlier requests to compare with"
         ),
-        Phase::Verifying if rollout.waits_for_traffic() => {
+        RolloutPhase::Verifying if rollout.waits_for_traffic() => {
             format!("Waiting for traffic: too few requests to judge {subject} on {on}")
         }
-        Phase::Verifying if is_extended && suspicion.is_some() => {
+        RolloutPhase::Verifying if is_extended && suspicion.is_some() => {
             format!("Verifying {subject} on {on} for longer, because a difference may be chance")
         }
-        Phase::Verifying => match state.fleet_judge(&rollout.fleet).checks.len() {
+        RolloutPhase::Verifying => match state.fleet_judge(&rollout.fleet).checks.len() {
             0 => format!("Verifying {subject} on {on}"),
             checks => format!(
                 "Verifying {subject} on {on}, with {}",
                 plural(checks, "external check")
             ),
         },
-        Phase::AwaitingApproval if comparison.is_some_and(|it| it.quiet) => {
+        RolloutPhase::AwaitingApproval if comparison.is_some_and(|it| it.quiet) => {
             format!("Waiting for approval of {subject}, which is on {on} and not judged")
         }
-        Phase::AwaitingApproval => format!("Waiting for approval of {subject}, which is on {on}"),
-        Phase::Halted => format!("Halted {subject} on {on}{why}"),
-        Phase::RollingBack | Phase::RolledBack if !was_tried => {
+        RolloutPhase::AwaitingApproval => {
+            format!("Waiting for approval of {subject}, which is on {on}")
+        }
+        RolloutPhase::Halted => format!("Halted {subject} on {on}{why}"),
+        RolloutPhase::RollingBack | RolloutPhase::RolledBack if !was_tried => {
             format!("Stopped {subject} before any node switched{why}")
         }
-        Phase::RollingBack | Phase::RolledBack if !can_go_back => format!("Stopped {subject}{why}"),
-        Phase::RollingBack => format!("Rolling {subject} back{back}{why}"),
-        Phase::RolledBack if !unconfirmed.is_empty() => {
+        RolloutPhase::RollingBack | RolloutPhase::RolledBack if !can_go_back => {
+            format!("Stopped {subject}{why}")
+        }
+        RolloutPhase::RollingBack => format!("Rolling {subject} back{back}{why}"),
+        RolloutPhase::RolledBack if !unconfirmed.is_empty() => {
             format!(
                 "Could not roll {subject} back{back} on {}{why}",
                 names(unconfirmed)
             )
         }
-        Phase::RolledBack => format!("Rolled {subject} back{back}{why}"),
-        Phase::Complete if rollout.is_watched() && rollout.reason.is_some() => {
+        RolloutPhase::RolledBack => format!("Rolled {subject} back{back}{why}"),
+        RolloutPhase::Complete if rollout.is_watched() && rollout.reason.is_some() => {
             format!("Completed {subject}, but the fleet serves worse since{why}")
         }
-        Phase::Complete if rollout.is_unjudged() => {
+        RolloutPhase::Complete if rollout.is_unjudged() => {
             format!(
                 "Completed {subject} on {}, not judged",
                 plural(nodes, "node")
             )
         }
-        Phase::Complete => format!("Completed {subject} on {}", plural(nodes, "node")),
-        Phase::Superseded => format!("A newer publication replaced {subject}"),
+        RolloutPhase::Complete => format!("Completed {subject} on {}", plural(nodes, "node")),
+        RolloutPhase::Superseded => format!("A newer publication replaced {subject}"),
     }
 }
 
@@ -217,13 +228,15 @@ pub fn names(nodes: &[&NodeRecord]) -> String {
     }
 }
 
-fn step(state: &ClusterState, rollout: &Rollout, member: &Member) -> api::RolloutStep {
+fn step(state: &ClusterState, rollout: &Rollout, member: &BatchMember) -> api::RolloutStep {
     use api::RolloutStep as Step;
     let node = state.node(member.id);
     let epoch = state.meta().epoch;
-    let is_back = matches!(rollout.phase, Phase::RollingBack | Phase::RolledBack)
-        && rollout.change != Change::Restart;
-    let is_at_work = !rollout.is_over();
+    let is_back = matches!(
+        rollout.phase,
+        RolloutPhase::RollingBack | RolloutPhase::RolledBack
+    ) && rollout.change != RolloutChange::Restart;
+    let is_at_work = !rollout.is_finished();
     let has_order = |node| {
         let order = state.order(node);
         node.serves(order.version, (epoch, order.generation))
@@ -232,7 +245,7 @@ fn step(state: &ClusterState, rollout: &Rollout, member: &Member) -> api::Rollou
         || (is_at_work && node.is_some_and(|it| rollout.has_switched(member, it, epoch)));
     if refusal(rollout, member).is_some() {
         Step::Refused
-    } else if member.left_out {
+    } else if member.excluded {
         Step::LeftOut
     } else if member.ordered.is_none() {
         match is_at_work && node.is_none_or(|it| it.state != NodeState::Active) {
@@ -243,7 +256,7 @@ fn step(state: &ClusterState, rollout: &Rollout, member: &Member) -> api::Rollou
         let has_change = |it: &NodeRecord| {
             rollout.is_latest
                 && it.state == NodeState::Active
-                && rollout.change == Change::Version
+                && rollout.change == RolloutChange::Version
                 && it.serves(rollout.version, (0, 0))
         };
         match (is_at_work && !node.is_some_and(has_order)) || node.is_some_and(has_change) {
@@ -259,9 +272,9 @@ fn step(state: &ClusterState, rollout: &Rollout, member: &Member) -> api::Rollou
     }
 }
 
-fn refusal<'a>(rollout: &'a Rollout, member: &Member) -> Option<&'a String> {
+fn refusal<'a>(rollout: &'a Rollout, member: &BatchMember) -> Option<&'a String> {
     match rollout.reason.as_ref()? {
-        Reason::NotPrepared { node, text } | Reason::Refused { node, text } => {
+        RolloutReason::NotPrepared { node, text } | RolloutReason::Refused { node, text } => {
             (node.id == member.id).then_some(text)
         }
         _ => None,
@@ -269,7 +282,7 @@ fn refusal<'a>(rollout: &'a Rollout, member: &Member) -> Option<&'a String> {
 }
 
 pub fn whole(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
-    let node = |member: &Member| {
+    let node = |member: &BatchMember| {
         let (node, step) = (state.node(member.id), step(state, rollout, member));
         let applied = node.and_then(|it| it.applied.as_ref());
         let applied = applied.filter(|_| step == api::RolloutStep::Applied);
@@ -305,14 +318,14 @@ pub fn whole(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
         rules: shown_rules(&rollout.rules),
         expected: options.expected.iter().map(ToString::to_string).collect(),
         judge: shown_settings(&options.settings),
-        urgent: rollout.how.urgent.clone(),
-        batch: rollout.at as u32,
-        verifying_until: (rollout.phase == Phase::Verifying).then(|| rfc3339(until_ms)),
+        urgent: rollout.options.urgent.clone(),
+        batch: rollout.batch_index as u32,
+        verifying_until: (rollout.phase == RolloutPhase::Verifying).then(|| rfc3339(until_ms)),
         batches: batches.collect(),
     }
 }
 
-fn comparison(it: &Comparison, details: Option<&ComparisonDetails>) -> api::Comparison {
+fn comparison(it: &TrafficComparison, details: Option<&ComparisonDetails>) -> api::Comparison {
     let endpoints = it.endpoints.iter().enumerate();
     let endpoints = endpoints.map(|(at, it)| api::ComparedEndpoint {
         before: details.and_then(|it| it.endpoints_before.get(at)).map(side),
@@ -325,7 +338,7 @@ fn comparison(it: &Comparison, details: Option<&ComparisonDetails>) -> api::Comp
         since: rfc3339(it.since_ms),
         until: rfc3339(it.until_ms),
         before: details.map(|it| side(&it.before)),
-        against_before: it.against_before,
+        against_before: it.against_history,
         quiet: it.quiet,
         new: side(&it.new),
         old: side(&it.old),
@@ -333,7 +346,7 @@ fn comparison(it: &Comparison, details: Option<&ComparisonDetails>) -> api::Comp
     }
 }
 
-fn side(it: &Figures) -> api::ComparedSide {
+fn side(it: &ResponseMetrics) -> api::ComparedSide {
     api::ComparedSide {
         requests: it.requests,
         errors: it.errors,

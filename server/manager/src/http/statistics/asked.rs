@@ -1,7 +1,7 @@
 //! What is asked of the statistics, and what it means.
 
 use krakend_domain::{
-    ClusterState, FleetName, MINUTE_MS, NodeId, Order, QueryError, StatisticsQuery as Asked,
+    ClusterState, FleetName, MINUTE_MS, NodeId, QueryError, RowSortOrder, StatisticsQuery as Asked,
     plan_step,
 };
 use krakend_settings::parse_duration;
@@ -81,10 +81,10 @@ pub fn understood(query: StatisticsQuery, now: u64) -> Result<Asked, Failure> {
     let step = query.step.as_deref().map(step).transpose()?;
     let (from_ms, to_ms, step_ms) = plan_step((from, to), step, now).map_err(bad_range)?;
     let order = match query.order.as_deref() {
-        None | Some("requests") => Order::Requests,
-        Some("errors") => Order::Errors,
-        Some("p99") => Order::P99,
-        Some("bytes") => Order::Bytes,
+        None | Some("requests") => RowSortOrder::Requests,
+        Some("errors") => RowSortOrder::Errors,
+        Some("p99") => RowSortOrder::P99,
+        Some("bytes") => RowSortOrder::Bytes,
         Some(other) => {
             return Err(Failure::bad_request(
                 "bad-order",

@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
-use krakend_domain::Sample;
+use krakend_domain::StatisticsSample;
 use krakend_proto::{decode_sample, encode_served_sample};
 use uuid::Uuid;
 
@@ -18,7 +18,11 @@ pub fn name(seq: u64) -> String {
 }
 
 /// The file's bytes.
-pub fn write(directory: &Path, sample: &Sample, generation: u64) -> Result<u64, DiskError> {
+pub fn write(
+    directory: &Path,
+    sample: &StatisticsSample,
+    generation: u64,
+) -> Result<u64, DiskError> {
     let body = encode_served_sample(sample, generation);
     let mut bytes = crc32fast::hash(&body).to_le_bytes().to_vec();
     bytes.extend(body);

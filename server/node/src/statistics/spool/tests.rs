@@ -1,7 +1,7 @@
 use super::*;
 
-fn sample(seq: u64, start_ms: u64) -> Sample {
-    Sample {
+fn sample(seq: u64, start_ms: u64) -> StatisticsSample {
+    StatisticsSample {
         seq,
         start_ms,
         end_ms: start_ms + 10,

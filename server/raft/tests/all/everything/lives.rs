@@ -1,7 +1,7 @@
 //! Versions, fleets and nodes that come and go.
 
 use krakend_domain::{
-    Command, Digest, FleetName, GatewayKind, JoinTokenRecord, NodeId, Publication,
+    Command, Digest, FleetName, GatewayKind, JoinTokenRecord, NodeId, VersionPublication,
 };
 use uuid::Uuid;
 
@@ -14,7 +14,7 @@ pub const GONE: &str = "gone";
 pub const EMPTY: &str = "empty";
 
 fn version(fleet: &FleetName, digest: u8) -> Command {
-    Command::Publish(Publication {
+    Command::Publish(VersionPublication {
         fleet: fleet.clone(),
         parent: (digest > 1).then(|| Digest([digest - 1; 32])),
         digest: Digest([digest; 32]),
@@ -105,8 +105,8 @@ pub fn of_level_11() -> Vec<Step> {
         gateway: GatewayKind::Krakend,
         by: "admin".into(),
     });
-    let alarm = Command::ReportTrouble {
-        trouble: krakend_domain::Trouble::Alarm {
+    let alarm = Command::ReportIncident {
+        incident: krakend_domain::ClusterIncident::Alarm {
             kind: "no-seat".into(),
             fleet: None,
         },
@@ -126,14 +126,14 @@ pub fn of_level_11() -> Vec<Step> {
         Command::BeginRollout {
             fleet: edge(),
             gateway: None,
-            how: Box::default(),
+            options: Box::default(),
             by: by(),
         },
         Command::AdvanceRollout {
             fleet: edge(),
             id: 1,
             revision: 1,
-            step: Box::new(krakend_domain::Step::Pass(None)),
+            step: Box::new(krakend_domain::RolloutStep::Pass(None)),
         },
         Command::SetFreeze {
             fleet: edge(),
@@ -156,7 +156,7 @@ pub fn of_level_11() -> Vec<Step> {
             upload: None,
         },
         Command::PublishWith {
-            publication: krakend_domain::Publication {
+            publication: krakend_domain::VersionPublication {
                 fleet: bundled(),
                 parent: None,
                 digest: Digest([9; 32]),
@@ -166,7 +166,7 @@ pub fn of_level_11() -> Vec<Step> {
                 message: String::new(),
             },
             upload: None,
-            how: Box::default(),
+            options: Box::default(),
             files: Some(vec![Digest([8; 32])]),
         },
     ];
@@ -204,7 +204,7 @@ pub fn of_level_12() -> Vec<Step> {
             command: Box::new(Command::BeginRollout {
                 fleet: bundled(),
                 gateway: None,
-                how: Box::default(),
+                options: Box::default(),
                 by: "admin".into(),
             }),
         }),

@@ -3,11 +3,11 @@
 mod lives;
 
 use krakend_domain::{
-    AuditActor, AuditVia, BackendSample, BackupReport, Chunk, Claims, ClusterState, Command,
-    Digest, EndpointSample, FileDrift, FleetName, GatewayKind, GossipKeyId, GossipKeyRecord,
-    JoinRole, JoinTokenRecord, LicenseRecord, ManagerId, ManagerRecord, NodeCertificate, NodeId,
-    NodeRegistration, NodeState, Publication, RecordKey, Role, Sample, SampleStream, SecretId,
-    Sketch, TokenRecord, TokenScope,
+    AuditActor, AuditChannel, BackendSample, BackupReport, ClusterState, Command, Digest,
+    EndpointSample, FileDrift, FleetName, GatewayKind, GossipKeyId, GossipKeyRecord, JoinRole,
+    JoinTokenRecord, LatencySketch, LicenseClaims, LicenseRecord, ManagerId, ManagerRecord,
+    NodeCertificate, NodeId, NodeRegistration, NodeState, RecordKey, SampleStreamId, SecretId,
+    StatisticsSample, TokenRecord, TokenRole, TokenScope, UploadChunk, VersionPublication,
 };
 use uuid::Uuid;
 
@@ -159,7 +159,7 @@ pub fn registration_of_manager(id: ManagerId) -> Command {
 }
 
 fn version(digest: u8, parent: Option<u8>, message: &str) -> Command {
-    Command::Publish(Publication {
+    Command::Publish(VersionPublication {
         fleet: FleetName::default_fleet(),
         parent: parent.map(|it| Digest([it; 32])),
         digest: Digest([digest; 32]),
@@ -172,7 +172,7 @@ fn version(digest: u8, parent: Option<u8>, message: &str) -> Command {
 
 fn license() -> Command {
     Command::InstallLicense(LicenseRecord {
-        claims: Claims {
+        claims: LicenseClaims {
             subscriber: "Fixture".into(),
             level: "business".into(),
             max_nodes: 10,
@@ -205,9 +205,9 @@ fn audited(command: Command) -> Command {
         actor: AuditActor {
             token_id: Some(Uuid::from_u128(5)),
             name: "admin".into(),
-            role: Some(Role::Admin),
+            role: Some(TokenRole::Admin),
             address: Some("192.0.2.7".into()),
-            via: AuditVia::Api,
+            via: AuditChannel::Api,
             request: "POST /v1/fleets/default/versions".into(),
             action: None,
         },
@@ -232,13 +232,13 @@ fn registration(at: usize) -> Command {
 }
 
 fn sample(seq: u64) -> Command {
-    let mut latency = Sketch::default();
+    let mut latency = LatencySketch::default();
     latency.add(12.5);
     let end_ms = clock() / 10_000 * 10_000 - 600_000 + seq * 10_000;
     Command::RecordStatistics {
         node_id: NodeId(NODES[0]),
-        stream: SampleStream(Uuid::from_u128(13)),
-        samples: vec![Sample {
+        stream: SampleStreamId(Uuid::from_u128(13)),
+        samples: vec![StatisticsSample {
             seq,
             start_ms: end_ms - 10_000,
             end_ms,
@@ -377,9 +377,9 @@ fn of_the_group() -> Vec<Command> {
         Command::ReportExport {
             until_ms: clock() / 60_000 * 60_000 - 120_000,
             late: vec![],
-            seen: 1,
+            exported_index: 1,
         },
-        Command::StageChunk(Chunk {
+        Command::UploadChunk(UploadChunk {
             upload: UPLOAD,
             part: 0,
             parts: 2,
@@ -403,7 +403,7 @@ fn of_keys_and_tokens() -> Vec<Command> {
     let scoped = TokenRecord {
         id: Uuid::from_u128(6),
         name: "scoped".into(),
-        role: Role::Operator,
+        role: TokenRole::Operator,
         sha256: Digest([8; 32]),
         created_by: "admin".into(),
         expires_ms: None,

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use krakend_domain::{Command, Digest, ManagerRecord, Role, TokenRecord};
+use krakend_domain::{Command, Digest, ManagerRecord, TokenRecord, TokenRole};
 use krakend_raft::{
     DiskSettings, GroupConfig, GroupHandle, ManagerNode, OpenError, Proposed, SnapshotSettings,
     SyncFault, Timers,
@@ -197,7 +197,7 @@ pub fn bootstrap(group_id: Uuid) -> Command {
         first_token: TokenRecord {
             id: Uuid::new_v4(),
             name: "first".into(),
-            role: Role::Admin,
+            role: TokenRole::Admin,
             sha256: Digest([7; 32]),
             created_by: "test".into(),
             expires_ms: None,

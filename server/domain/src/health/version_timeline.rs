@@ -1,0 +1,361 @@
+//! How a fleet's versions served: with which of them a trouble began, and which one to go back to. A version is judged by its first
+//! minutes against the last of the one that served well before it: what goes wrong hours later has other reasons.
+
+use std::collections::BTreeMap;
+
+use super::{FleetHealthCheck, HealthLimits, recent_counts::RequestCounts};
+use crate::series::{
+    HOUR_MS, MINUTE_MS, PackedWindow, SeriesKey, SeriesKind, SeriesName, WindowTier, align_down,
+};
+use crate::{Millis, NodeState, VersionRecord, VersionStatus};
+
+/// Minutes by which a version is judged.
+const JUDGED_MINUTES: u64 = 5;
+/// Versions that are looked at, for as long as minutes are kept.
+const MAX_VERSIONS: usize = 12;
+const LOOKBACK_MS: u64 = 24 * HOUR_MS;
+/// Traffic is steady with so many requests in each of those minutes. It has fallen when its busiest minute has a tenth of the quietest.
+const MIN_STEADY_REQUESTS: u64 = 20;
+const TRAFFIC_DROP_FACTOR: u64 = 10;
+
+pub(super) const TOTAL: SeriesName<'static> = (SeriesKind::Total, "", "");
+
+/// A version while it served: minutes of its begin, and the newest or last ones.
+pub(super) struct ServingPeriod<'a> {
+    pub version: &'a VersionRecord,
+    first: Vec<PackedWindow>,
+    last: Vec<PackedWindow>,
+}
+
+/// Requests and calls of some minutes.
+pub(super) struct TrafficCounts<'a> {
+    covered_ms: u64,
+    /// Requests of each minute.
+    minutes: Vec<u64>,
+    series: BTreeMap<SeriesName<'a>, RequestCounts>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum VersionHealth {
+    Healthy,
+    Unhealthy,
+    /// There was nothing to judge by.
+    Unknown,
+}
+
+/// See the module.
+pub(super) struct VersionTimeline<'a> {
+    limits: &'a HealthLimits,
+    /// The last version before the present one that served well.
+    baseline: Option<TrafficCounts<'a>>,
+    /// Those after it, oldest first, as they began; the present one is the last.
+    later: Vec<(&'a VersionRecord, TrafficCounts<'a>)>,
+    /// The newest minutes of the present one.
+    pub recent: TrafficCounts<'a>,
+    /// The last version that served well and is not what the newest has, or at least none that served badly.
+    pub rollback_target: Option<u64>,
+    /// Whether the present one has served well from its begin until now.
+    pub is_healthy: bool,
+}
+
+impl FleetHealthCheck<'_> {
+    /// What the fleet's nodes served within the last day, oldest first.
+    pub(super) fn periods(&self) -> Vec<ServingPeriod<'_>> {
+        let since = self.now.saturating_sub(LOOKBACK_MS);
+        let mut end = self.minute + MINUTE_MS;
+        let mut periods: Vec<ServingPeriod<'_>> = Vec::new();
+        for version in self.state.versions(self.fleet) {
+            if !self.was_served(version) {
+                continue;
+            }
+            // The minute of the publication belongs to both.
+            let published = align_down(version.published_ms, MINUTE_MS);
+            let from = published + MINUTE_MS;
+            let clamp = |at: u64| at.clamp(from, end.max(from));
+            let first = self.windows(from, clamp(from + JUDGED_MINUTES * MINUTE_MS));
+            let last = clamp(end.saturating_sub(JUDGED_MINUTES * MINUTE_MS));
+            periods.push(ServingPeriod {
+                version,
+                first,
+                last: self.windows(last, end),
+            });
+            end = published;
+            if version.published_ms < since || periods.len() == MAX_VERSIONS {
+                break;
+            }
+        }
+        periods.reverse();
+        periods
+    }
+
+    fn windows(&self, from: Millis, to: Millis) -> Vec<PackedWindow> {
+        let starts = (from..to).step_by(MINUTE_MS as usize);
+        let key = |start| SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
+        starts
+            .filter_map(|start| self.state.series(&key(start)))
+            .collect()
+    }
+
+    /// Whether the fleet served the version, or some node does at present.
+    fn was_served(&self, version: &VersionRecord) -> bool {
+        let mut nodes = self.state.nodes_of(self.fleet);
+        nodes.any(|node| {
+            node.applied
+                .as_ref()
+                .is_some_and(|it| it.number == version.number)
+        }) || match self.state.version_status(self.fleet, version.number) {
+            VersionStatus::Served | VersionStatus::RolledBack => true,
+            VersionStatus::Ordered => version.number != self.state.serving_version(self.fleet),
+            VersionStatus::Staged | VersionStatus::Refused => false,
+        }
+    }
+
+    /// The versions that living nodes serve.
+    pub(super) fn served_versions(&self) -> Vec<&VersionRecord> {
+        let nodes = self.state.nodes_of(self.fleet);
+        let nodes = nodes.filter(|node| node.state == NodeState::Active);
+        let mut numbers: Vec<_> = nodes
+            .filter_map(|node| node.applied.as_ref())
+            .map(|applied| applied.number)
+            .collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        let versions = numbers.into_iter();
+        let versions = versions.filter_map(|number| self.state.version(self.fleet, number));
+        versions.map(AsRef::as_ref).collect()
+    }
+}
+
+impl<'a> TrafficCounts<'a> {
+    fn from_windows(windows: &'a [PackedWindow]) -> Self {
+        let mut counts = Self {
+            covered_ms: 0,
+            minutes: Vec::new(),
+            series: BTreeMap::new(),
+        };
+        for window in windows {
+            counts.covered_ms += window.header().covered_ms;
+            let mut requests = 0;
+            for series in window.series() {
+                let count = RequestCounts::from_series(&series);
+                if series.kind == SeriesKind::Total {
+                    requests = count.total;
+                }
+                *counts.series.entry(series.key()).or_default() += count;
+            }
+            counts.minutes.push(requests);
+        }
+        counts
+    }
+
+    pub fn get(&self, name: SeriesName<'_>) -> RequestCounts {
+        self.series.get(&name).copied().unwrap_or_default()
+    }
+
+    pub fn endpoints(&self) -> impl Iterator<Item = SeriesName<'a>> {
+        let names = self.series.keys().copied();
+        names.filter(|(kind, first, _)| *kind == SeriesKind::Endpoint && !first.starts_with('('))
+    }
+
+    /// Good answers in a time that is the same for all tallies.
+    fn success_rate(&self, count: RequestCounts) -> f64 {
+        count.successful() as f64 / self.covered_ms.max(1) as f64
+    }
+
+    /// Whether so many are refused that were answered `before`. Whoever tries passwords or paths adds refusals and takes no good
+    /// answer away.
+    fn rejects_more(&self, before: &Self, name: SeriesName<'_>, limits: &HealthLimits) -> bool {
+        let Some(limit) = limits.individual_error_rate.filter(|limit| *limit > 0.0) else {
+            return false;
+        };
+        let (now, previous) = (self.get(name), before.get(name));
+        let min_errors = limits.min_errors.max(1);
+        let share = |count: RequestCounts| count.rejected as f64 / count.total.max(1) as f64;
+        now.rejected >= min_errors
+            && previous.total >= min_errors
+            && share(now) >= share(previous) + limit
+            && self.success_rate(now) <= (1.0 - limit) * before.success_rate(previous)
+    }
+
+    /// Whether steady traffic has fallen to a fraction.
+    fn has_dropped(&self, before: &Self) -> bool {
+        let quietest = before.minutes.iter().min().copied().unwrap_or(0);
+        let busiest = self.minutes.iter().max().copied().unwrap_or(0);
+        let is_steady =
+            before.minutes.len() as u64 >= JUDGED_MINUTES && quietest >= MIN_STEADY_REQUESTS;
+        is_steady && self.minutes.len() > 1 && busiest * TRAFFIC_DROP_FACTOR <= quietest
+    }
+
+    /// Requests in a minute, on average.
+    pub fn per_minute(&self) -> u64 {
+        self.minutes.iter().sum::<u64>() / (self.minutes.len() as u64).max(1)
+    }
+
+    fn judge(&self, before: Option<&Self>, limits: &HealthLimits) -> VersionHealth {
+        let total = self.get(TOTAL);
+        if before.is_some_and(|before| self.has_dropped(before)) {
+            return VersionHealth::Unhealthy;
+        }
+        if total.total == 0 {
+            return VersionHealth::Unknown;
+        }
+        let Some(before) = before else {
+            return match limits.is_exceeded(total, limits.fleet_error_rate)
+                || total.rejected * 2 > total.total
+            {
+                true => VersionHealth::Unknown,
+                false => VersionHealth::Healthy,
+            };
+        };
+        let rejected = self.endpoints();
+        let rejected = rejected.filter(|name| self.rejects_more(before, *name, limits));
+        let rejected: u64 = rejected.map(|name| self.get(name).rejected).sum();
+        let as_failed = RequestCounts {
+            failed: total.failed + rejected,
+            ..total
+        };
+        match limits.is_exceeded(as_failed, limits.fleet_error_rate)
+            || self.rejects_more(before, TOTAL, limits)
+        {
+            true => VersionHealth::Unhealthy,
+            false => VersionHealth::Healthy,
+        }
+    }
+}
+
+impl<'a> VersionTimeline<'a> {
+    /// `None` where nothing was served.
+    pub fn build(check: &FleetHealthCheck<'a>, periods: &'a [ServingPeriod<'a>]) -> Option<Self> {
+        let limits = check.limits;
+        let (current, former) = periods.split_last()?;
+        let (mut baseline, mut later) = (None, Vec::new());
+        let (mut healthy, mut unhealthy) = (Vec::new(), Vec::new());
+        for period in former {
+            let (first, last) = (
+                TrafficCounts::from_windows(&period.first),
+                TrafficCounts::from_windows(&period.last),
+            );
+            let verdicts = [&last, &first].map(|it| it.judge(baseline.as_ref(), limits));
+            match verdicts {
+                [VersionHealth::Healthy, _] | [_, VersionHealth::Healthy] => {
+                    let is_last = verdicts[0] == VersionHealth::Healthy;
+                    baseline = Some(if is_last { last } else { first });
+                    later.clear();
+                    healthy.push(period.version);
+                }
+                [VersionHealth::Unknown, VersionHealth::Unknown] => {}
+                _ => {
+                    later.push((period.version, first));
+                    unhealthy.push(period.version.number);
+                }
+            }
+        }
+        let (first, recent) = (
+            TrafficCounts::from_windows(&current.first),
+            TrafficCounts::from_windows(&current.last),
+        );
+        let verdicts = [&first, &recent].map(|it| it.judge(baseline.as_ref(), limits));
+        match verdicts[0] {
+            VersionHealth::Healthy => healthy.push(current.version),
+            VersionHealth::Unhealthy => unhealthy.push(current.version.number),
+            VersionHealth::Unknown => {}
+        }
+        later.push((current.version, first));
+        Some(Self {
+            limits,
+            baseline,
+            later,
+            recent,
+            rollback_target: check.rollback_target(&healthy, &unhealthy),
+            is_healthy: verdicts.contains(&VersionHealth::Healthy)
+                && !verdicts.contains(&VersionHealth::Unhealthy),
+        })
+    }
+
+    /// Number of the version that serves at present.
+    pub fn current_version(&self) -> u64 {
+        self.later.last().map_or(0, |(version, _)| version.number)
+    }
+
+    /// The version with which `is_bad` became true of a series, if it was false of the one that served well.
+    pub fn first_bad_version(
+        &self,
+        name: SeriesName<'_>,
+        is_bad: impl Fn(RequestCounts) -> bool,
+    ) -> Option<u64> {
+        let before = self.baseline.as_ref()?.get(name);
+        if before.total == 0 || is_bad(before) {
+            return None;
+        }
+        self.first_version_where(|counts, _| is_bad(counts.get(name)))
+    }
+
+    /// The version since which requests are refused that were answered before.
+    pub fn rejected_since(&self, name: SeriesName<'_>) -> Option<u64> {
+        let rejects_more = |counts: &TrafficCounts<'_>, baseline: &TrafficCounts<'_>| {
+            counts.rejects_more(baseline, name, self.limits)
+        };
+        rejects_more(&self.recent, self.baseline.as_ref()?)
+            .then(|| self.first_version_where(rejects_more))?
+    }
+
+    /// Whether the present version has served for a while and never called this backend: it may have none such.
+    pub fn is_backend_unused(&self, (host, path): (&str, &str)) -> bool {
+        let current = self.later.last();
+        let calls =
+            |counts: &TrafficCounts<'_>| counts.get((SeriesKind::Backend, host, path)).total;
+        current.is_some_and(|(_, first)| first.minutes.len() > 1 && calls(first) == 0)
+            && calls(&self.recent) == 0
+    }
+
+    /// The version with which steady traffic fell, and how many requests a minute there were before.
+    pub fn traffic_drop(&self) -> Option<(u64, u64)> {
+        let baseline = self.baseline.as_ref()?;
+        let version = self.first_version_where(TrafficCounts::has_dropped);
+        let version = version.filter(|_| self.recent.has_dropped(baseline))?;
+        Some((version, baseline.per_minute()))
+    }
+
+    fn first_version_where(
+        &self,
+        is_bad: impl Fn(&TrafficCounts<'a>, &TrafficCounts<'a>) -> bool,
+    ) -> Option<u64> {
+        let baseline = self.baseline.as_ref()?;
+        let found = self
+            .later
+            .iter()
+            .find(|(_, counts)| is_bad(counts, baseline));
+        found.map(|(version, _)| version.number)
+    }
+}
+
+impl FleetHealthCheck<'_> {
+    /// The version to go back to from the serving one, by which of them served well and which badly.
+    pub(super) fn rollback_target(
+        &self,
+        healthy: &[&VersionRecord],
+        unhealthy: &[u64],
+    ) -> Option<u64> {
+        let candidates = self.state.rollback_candidates(self.fleet);
+        // Only so many versions are judged, so no older one can be among those that served well.
+        let numbers: Vec<u64> = candidates
+            .map(|it| it.number)
+            .take(MAX_VERSIONS + 1)
+            .collect();
+        // A rollout's windows prove a version that was replaced before it had a whole minute of statistics.
+        let has_passed = |number: u64| {
+            let rollout = self.state.rollout_of(self.fleet, number);
+            let batches = rollout.into_iter().flat_map(|it| &it.batches);
+            !unhealthy.contains(&number)
+                && batches
+                    .filter(|it| it.passed)
+                    .any(|it| it.comparison.is_some())
+        };
+        let proven = numbers
+            .iter()
+            .find(|number| healthy.iter().any(|it| it.number == **number) || has_passed(**number));
+        proven
+            .or_else(|| numbers.iter().find(|it| !unhealthy.contains(it)))
+            .copied()
+    }
+}

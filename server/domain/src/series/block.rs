@@ -1,0 +1,198 @@
+//! Windows of single nodes that hardly change any more, packed together.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::compact::{ShapeDictionary, add_total, compact, header_of, packed_len, restore};
+use super::merged::MergedSeries;
+use super::{PackedWindow, SeriesKey, WindowHeader};
+use crate::NodeId;
+
+/// A row, from this window on: the oldest go one by one.
+#[derive(Clone, Debug)]
+pub(super) struct BlockTail {
+    pub block: Arc<WindowBlock>,
+    pub from: usize,
+}
+
+/// Windows of several nodes, all of one step and fleet.
+#[derive(Debug)]
+pub(super) struct WindowBlock {
+    /// In order. Shared with the step before, which had mostly the same.
+    pub nodes: Arc<[NodeId]>,
+    /// Where each window begins.
+    offsets: Box<[u32]>,
+    pub bytes: Box<[u8]>,
+    /// Shared with the row before.
+    pub shapes: Arc<ShapeDictionary>,
+}
+
+/// A window where it lies.
+pub(crate) enum WindowRef<'a> {
+    Open(&'a PackedWindow),
+    Compacted(CompactedWindow<'a>),
+}
+
+/// One window of a row.
+#[derive(Clone, Copy)]
+pub(crate) struct CompactedWindow<'a> {
+    block: &'a WindowBlock,
+    index: usize,
+}
+
+impl WindowRef<'_> {
+    pub fn packed(&self) -> PackedWindow {
+        match self {
+            Self::Open(window) => (*window).clone(),
+            Self::Compacted(it) => it.block.window(it.index),
+        }
+    }
+
+    pub fn header(&self) -> WindowHeader {
+        match self {
+            Self::Open(window) => window.header(),
+            Self::Compacted(it) => header_of(it.block.bytes_of(it.index), &it.block.shapes),
+        }
+    }
+
+    /// Adds the window's total. Its header.
+    pub fn add_total(&self, merged: &mut MergedSeries) -> WindowHeader {
+        match self {
+            Self::Open(window) => window.add_total(merged),
+            Self::Compacted(it) => add_total(it.block.bytes_of(it.index), &it.block.shapes, merged),
+        }
+    }
+}
+
+impl WindowBlock {
+    /// `before` may have the same shapes.
+    pub fn new(windows: &[(SeriesKey, PackedWindow)], previous: Option<&Self>) -> Self {
+        let shapes = previous.map_or_else(Arc::default, |block| block.shapes.clone());
+        let shapes = ShapeDictionary::covering(windows.iter().map(|(_, window)| window), &shapes);
+        let (mut offsets, mut bytes) = (Vec::with_capacity(windows.len()), Vec::new());
+        for (_, window) in windows {
+            offsets.push(bytes.len() as u32);
+            bytes.extend(compact(window, &shapes));
+        }
+        Self {
+            nodes: windows.iter().map(|(key, _)| key.node_id).collect(),
+            offsets: offsets.into(),
+            bytes: exact_size_copy(&bytes),
+            shapes,
+        }
+    }
+
+    /// What its window takes as it was.
+    pub fn packed_len(&self, index: usize) -> u64 {
+        packed_len(self.bytes_of(index), &self.shapes)
+    }
+
+    fn bytes_of(&self, index: usize) -> &[u8] {
+        self.bytes
+            .get(self.offsets[index] as usize..)
+            .unwrap_or_default()
+    }
+
+    pub fn window(&self, index: usize) -> PackedWindow {
+        restore(self.bytes_of(index), &self.shapes)
+    }
+
+    fn end_of(&self, windows: usize) -> usize {
+        let next = self.offsets.get(windows);
+        next.map_or(self.bytes.len(), |start| *start as usize)
+    }
+
+    /// The same with another window, or none, in place of this one.
+    pub fn with_replaced(&self, index: usize, new: Option<&PackedWindow>) -> Self {
+        let (from, to) = (self.end_of(index), self.end_of(index + 1));
+        let window = new.map(|window| compact(window, &self.shapes));
+        let window = window.unwrap_or_default();
+        let (before, after) = (&self.offsets[..index], &self.offsets[index + 1..]);
+        let shift = |start: &u32| *start - (to - from) as u32 + window.len() as u32;
+        let nodes = match new {
+            Some(_) => self.nodes.clone(),
+            None => [&self.nodes[..index], &self.nodes[index + 1..]]
+                .concat()
+                .into(),
+        };
+        let start = new.map(|_| from as u32);
+        let offsets = before.iter().copied().chain(start);
+        Self {
+            nodes,
+            offsets: offsets.chain(after.iter().map(shift)).collect(),
+            bytes: [&self.bytes[..from], window.as_slice(), &self.bytes[to..]]
+                .concat()
+                .into(),
+            shapes: self.shapes.clone(),
+        }
+    }
+
+    /// Its windows from this one on, and these among them, whose nodes it does not have.
+    pub fn with_inserted(&self, from: usize, new: &[(SeriesKey, PackedWindow)]) -> Self {
+        let capacity = self.nodes.len() - from + new.len();
+        let (mut nodes, mut offsets) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
+        let mut bytes = Vec::new();
+        let mut next = from;
+        // One more time for those behind the last new one.
+        for new in new.iter().map(Some).chain([None]) {
+            let remaining = &self.nodes[next..];
+            let before = new.map_or(remaining.len(), |(key, _)| {
+                remaining.partition_point(|id| *id < key.node_id)
+            });
+            let copied = next..next + before;
+            let (begin, end) = (self.end_of(copied.start), self.end_of(copied.end));
+            let shift = |start: &u32| *start - begin as u32 + bytes.len() as u32;
+            offsets.extend(self.offsets[copied.clone()].iter().map(shift));
+            bytes.extend_from_slice(&self.bytes[begin..end]);
+            nodes.extend_from_slice(&self.nodes[copied.clone()]);
+            next = copied.end;
+            if let Some((key, window)) = new {
+                nodes.push(key.node_id);
+                offsets.push(bytes.len() as u32);
+                bytes.extend(compact(window, &self.shapes));
+            }
+        }
+        Self {
+            nodes: nodes.into(),
+            offsets: offsets.into(),
+            bytes: exact_size_copy(&bytes),
+            shapes: self.shapes.clone(),
+        }
+    }
+
+    /// These windows alone.
+    pub fn slice(&self, windows: Range<usize>) -> Self {
+        let (from, to) = (self.end_of(windows.start), self.end_of(windows.end));
+        let offsets = self.offsets[windows.clone()].iter();
+        Self {
+            nodes: Arc::from(&self.nodes[windows]),
+            offsets: offsets.map(|start| start - from as u32).collect(),
+            bytes: Box::from(&self.bytes[from..to]),
+            shapes: self.shapes.clone(),
+        }
+    }
+}
+
+/// In no more room than they take: where a vector that has grown is made a box, an allocator may leave it where it lies, in up
+/// to twice as much.
+fn exact_size_copy(bytes: &[u8]) -> Box<[u8]> {
+    bytes.into()
+}
+
+impl BlockTail {
+    /// The window at this place of the row.
+    pub fn window_ref(&self, index: usize) -> WindowRef<'_> {
+        let block = self.block.as_ref();
+        WindowRef::Compacted(CompactedWindow { block, index })
+    }
+
+    /// With their keys; `first` is that of the first.
+    pub fn windows<'a>(
+        &'a self,
+        first: &'a SeriesKey,
+    ) -> impl Iterator<Item = (SeriesKey, CompactedWindow<'a>)> {
+        let block = self.block.as_ref();
+        let nodes = block.nodes.iter().enumerate().skip(self.from);
+        nodes.map(move |(index, id)| (first.with_node(*id), CompactedWindow { block, index }))
+    }
+}

@@ -1,0 +1,77 @@
+//! Nodes whose address changed. Where two processes use one id, each registration seems to be a move: such moves go to
+//! and fro, which is told once.
+
+use super::ApplyTransaction;
+use crate::{ClusterState, EventKind, Millis, NodeAddressChange, NodeId, NodeRecord, RecordKey};
+
+/// Who is back where it was within this time goes to and fro.
+const FLAP_WINDOW_MS: Millis = 10 * 60_000;
+
+impl NodeRecord {
+    /// Whether `self` serves or gossips from elsewhere than `before`. Of gossip the host alone counts, because its port may
+    /// be another at each start, and an address that was not known yet is no other one.
+    pub fn has_moved_from(&self, before: &NodeRecord) -> bool {
+        known_and_different(&before.gateway_address, &self.gateway_address)
+            || known_and_different(host(&before.gossip_address), host(&self.gossip_address))
+    }
+}
+
+fn known_and_different(before: &str, after: &str) -> bool {
+    !before.is_empty() && !after.is_empty() && before != after
+}
+
+fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+impl ClusterState {
+    /// Where a node was before it moved, as far as that is known.
+    pub fn address_change(&self, id: NodeId) -> Option<&NodeAddressChange> {
+        self.address_changes.get(&id)
+    }
+}
+
+impl ApplyTransaction<'_> {
+    pub(super) fn record_address_change(&mut self, before: &NodeRecord, node: &NodeRecord) {
+        if self.state.is_forming() || !node.has_moved_from(before) {
+            return;
+        }
+        let last = self.state.address_changes.get(&node.id);
+        let return_count = last.map_or(0, |last| {
+            let is_back = last.gateway_address == node.gateway_address
+                && host(&last.gossip_address) == host(&node.gossip_address);
+            let is_recent = self.now.saturating_sub(last.at_ms) < FLAP_WINDOW_MS;
+            match (is_back, is_recent) {
+                (true, true) => last.return_count.saturating_add(1),
+                _ => 0,
+            }
+        });
+        let previous = NodeAddressChange {
+            gateway_address: before.gateway_address.clone(),
+            gossip_address: before.gossip_address.clone(),
+            at_ms: self.now,
+            return_count,
+        };
+        let (name, address) = (&node.name, &node.gateway_address);
+        let text = match return_count {
+            0 if before.gateway_address == *address => format!(
+                "{name} moved: it gossips from {} now, not from {}",
+                node.gossip_address, previous.gossip_address
+            ),
+            0 => format!(
+                "{name} moved from {} to {address}",
+                previous.gateway_address
+            ),
+            1 => format!(
+                "{name} is at {address} again, shortly after {}: do two processes use its id?",
+                previous.gateway_address
+            ),
+            _ => String::new(),
+        };
+        self.state.address_changes.insert(node.id, previous);
+        self.mark_changed(RecordKey::NodeMove(node.id));
+        if !text.is_empty() {
+            self.emit(EventKind::NodeMoved, text).node(node);
+        }
+    }
+}

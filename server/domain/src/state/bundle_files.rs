@@ -1,0 +1,134 @@
+//! The files of bundles. A fleet has each content once, for as long as a version that names it has its document.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{ApplyTransaction, ClusterState};
+use crate::{CommandError, CommandOutput, Digest, FleetName, Millis, RecordKey};
+
+/// Of all fleets together, compressed.
+const MAX_TOTAL_BYTES: u64 = 1 << 30;
+const MAX_FILES: usize = 100_000;
+
+/// One content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredBundleFile {
+    /// Compressed with zstd.
+    pub body: Bytes,
+    pub stored_ms: Millis,
+}
+
+impl StoredBundleFile {
+    /// So long it waits for a version that names it.
+    pub const UNREFERENCED_TTL_MS: u64 = 3_600_000;
+}
+
+impl ClusterState {
+    pub fn file(&self, fleet: &FleetName, sha256: &Digest) -> Option<&StoredBundleFile> {
+        self.files.get(&(fleet.clone(), *sha256))
+    }
+
+    /// `None` for a version that is a plain document.
+    pub fn files_of(&self, fleet: &FleetName, version: u64) -> Option<&[Digest]> {
+        self.bundles
+            .get(&(fleet.clone(), version))
+            .map(Vec::as_slice)
+    }
+}
+
+impl ApplyTransaction<'_> {
+    /// The body is in the pieces of `upload`, if there is one. Without any, a known file just waits anew.
+    pub(super) fn apply_store_file(
+        &mut self,
+        (fleet, sha256): (&FleetName, Digest),
+        body: &Bytes,
+        upload: Option<Uuid>,
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
+        let body = match (self.state.file(fleet, &sha256), upload) {
+            (Some(existing), _) => existing.body.clone(),
+            (None, Some(upload)) => self.ensure_file_capacity(self.assemble_upload(upload)?)?,
+            (None, None) if body.is_empty() => return Err(CommandError::NoSuchFile(sha256)),
+            (None, None) => self.ensure_file_capacity(body.clone())?,
+        };
+        let stored_ms = self.now;
+        (self.state.files).insert(
+            (fleet.clone(), sha256),
+            StoredBundleFile { body, stored_ms },
+        );
+        self.mark_changed(RecordKey::File(fleet.clone(), sha256));
+        if let Some(upload) = upload {
+            self.remove_upload(upload);
+        }
+        Ok(CommandOutput::Done)
+    }
+
+    fn ensure_file_capacity(&self, body: Bytes) -> Result<Bytes, CommandError> {
+        let files = &self.state.files;
+        let bytes: u64 = files.values().map(|it| it.body.len() as u64).sum();
+        let (resource, limit) = match files.len() {
+            MAX_FILES.. => ("files in bundles", MAX_FILES as u64),
+            _ if bytes + body.len() as u64 > MAX_TOTAL_BYTES => {
+                ("bytes in the files of bundles", MAX_TOTAL_BYTES)
+            }
+            _ => return Ok(body),
+        };
+        Err(CommandError::TooMany {
+            what: resource.into(),
+            limit,
+        })
+    }
+
+    /// Runs a publication whose document names these files.
+    pub(super) fn publish_with_files(
+        &mut self,
+        fleet: &FleetName,
+        files: Option<&Vec<Digest>>,
+        publish: impl FnOnce(&mut Self) -> Result<CommandOutput, CommandError>,
+    ) -> Result<CommandOutput, CommandError> {
+        self.state.ensure_fleet(fleet)?;
+        let mut referenced = files.into_iter().flatten();
+        if let Some(missing) = referenced.find(|it| self.state.file(fleet, it).is_none()) {
+            return Err(CommandError::NoSuchFile(*missing));
+        }
+        let published = publish(self)?;
+        if let (Some(files), Some(number)) = (files, self.state.fleet(fleet).map(|it| it.newest)) {
+            self.state
+                .bundles
+                .insert((fleet.clone(), number), files.clone());
+            self.mark_changed(RecordKey::Bundle(fleet.clone(), number));
+        }
+        Ok(published)
+    }
+
+    /// With each tick, and when a fleet is removed.
+    pub(super) fn prune_files(&mut self) {
+        let state = &*self.state;
+        let (mut referenced, mut dropped) = (BTreeSet::new(), Vec::new());
+        for ((fleet, number), files) in &state.bundles {
+            match state
+                .version(fleet, *number)
+                .is_some_and(|it| it.has_document())
+            {
+                true => referenced.extend(files.iter().map(|sha256| (fleet, sha256))),
+                false => dropped.push((fleet.clone(), *number)),
+            }
+        }
+        let unreferenced = state.files.iter().filter(|((fleet, sha256), file)| {
+            let is_within_ttl = self.now < file.stored_ms + StoredBundleFile::UNREFERENCED_TTL_MS
+                && state.fleet(fleet).is_some();
+            !is_within_ttl && !referenced.contains(&(fleet, sha256))
+        });
+        for key in unreferenced.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.state.files.remove(&key);
+            self.mark_changed_unique(RecordKey::File(key.0, key.1));
+        }
+        for key in dropped {
+            self.state.bundles.remove(&key);
+            self.mark_changed_unique(RecordKey::Bundle(key.0, key.1));
+        }
+    }
+}

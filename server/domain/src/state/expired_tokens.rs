@@ -1,0 +1,80 @@
+//! Tokens that have ended. They are kept for a while: lists show them, and whoever still comes with one is told what became
+//! of it.
+
+use super::ApplyTransaction;
+use crate::{Millis, RecordKey, TokenId};
+
+/// How long a token is kept after its time has run out. One that was used up before that is kept as long.
+const RETENTION_MS: Millis = 7 * 86_400_000;
+/// At most so many of a kind go with one tick.
+const MAX_PRUNED_PER_TICK: usize = 256;
+
+impl ApplyTransaction<'_> {
+    /// With each tick, so within a minute.
+    pub(super) fn prune_expired_tokens(&mut self) {
+        if self.state.is_forming() {
+            return;
+        }
+        let cutoff = self.now.saturating_sub(RETENTION_MS);
+        let join_tokens = self.state.join_tokens.values();
+        let join_tokens = join_tokens.filter(|token| token.expires_ms < cutoff);
+        let join_tokens: Vec<_> = join_tokens
+            .map(|token| token.id)
+            .take(MAX_PRUNED_PER_TICK)
+            .collect();
+        for id in join_tokens {
+            self.remove_join_token(id);
+        }
+        let api_tokens = self.state.tokens.values();
+        let api_tokens = api_tokens.filter(|token| token.expires_ms.is_some_and(|at| at < cutoff));
+        let api_tokens: Vec<_> = api_tokens
+            .map(|token| token.id)
+            .take(MAX_PRUNED_PER_TICK)
+            .collect();
+        for id in api_tokens {
+            self.remove_token(id);
+        }
+    }
+
+    /// The join token that gives way where there are as many as may be: of those that let nobody in any more the one whose time
+    /// runs out first.
+    pub(super) fn evictable_join_token(&self) -> Option<TokenId> {
+        if self.state.is_forming() {
+            return None;
+        }
+        let tokens = self.state.join_tokens.values();
+        let unusable = tokens.filter(|token| !token.is_usable(self.now));
+        let first = unusable.min_by_key(|token| (token.expires_ms, token.id));
+        first.map(|token| token.id)
+    }
+
+    /// The same for API tokens.
+    pub(super) fn evictable_token(&self) -> Option<TokenId> {
+        if self.state.is_forming() {
+            return None;
+        }
+        let tokens = self.state.tokens.values();
+        let expiries = tokens.filter_map(|token| Some((token.expires_ms?, token.id)));
+        let first = expiries.filter(|(at, _)| *at <= self.now).min();
+        first.map(|(_, id)| id)
+    }
+
+    /// Whether there was one.
+    pub(super) fn remove_join_token(&mut self, id: TokenId) -> bool {
+        let existed = self.state.join_tokens.remove(&id).is_some();
+        if existed {
+            self.mark_changed(RecordKey::JoinToken(id));
+        }
+        existed
+    }
+
+    /// With what narrowed it.
+    pub(super) fn remove_token(&mut self, id: TokenId) {
+        if self.state.tokens.remove(&id).is_some() {
+            self.mark_changed(RecordKey::Token(id));
+        }
+        if self.state.token_scopes.remove(&id).is_some() {
+            self.mark_changed(RecordKey::TokenScope(id));
+        }
+    }
+}

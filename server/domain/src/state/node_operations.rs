@@ -1,0 +1,191 @@
+//! Draining, restarts and drift of single nodes.
+
+use imbl::OrdMap;
+
+use super::ApplyTransaction;
+use crate::{
+    ActiveDrain, ClusterState, CommandError, CommandOutput, DrainOrder, EventKind, FileDrift,
+    NodeId, NodeRecord, RecordKey,
+};
+
+/// Words on draining that are kept of nodes whose records are gone.
+pub(super) const MAX_ORPHANED_DRAINS: usize = 4_096;
+
+impl ClusterState {
+    /// The newest word on whether a node shall take traffic; `None` before the first.
+    pub fn drain_order(&self, id: NodeId) -> Option<&DrainOrder> {
+        self.drains.get(&id)
+    }
+
+    /// Log index of the newest word on whether any node shall take traffic; 0 before the first.
+    pub fn newest_drain_order(&self) -> u64 {
+        let indices = self.drains.values().map(|order| order.index);
+        indices.max().unwrap_or(0)
+    }
+
+    /// Since when and by whose word a node takes no new traffic.
+    pub fn draining(&self, id: NodeId) -> Option<&ActiveDrain> {
+        self.drains.get(&id)?.draining.as_ref()
+    }
+
+    /// How a node's gateway file differs from what the node wrote.
+    pub fn drift(&self, id: NodeId) -> Option<&FileDrift> {
+        self.drifts.get(&id)
+    }
+}
+
+impl ApplyTransaction<'_> {
+    pub(super) fn apply_drain_node(
+        &mut self,
+        node_id: NodeId,
+        draining: bool,
+        by: &str,
+    ) -> Result<CommandOutput, CommandError> {
+        let node = self.require_node(node_id)?;
+        if self.state.draining(node_id).is_some() == draining {
+            return Ok(CommandOutput::Unchanged);
+        }
+        let order = DrainOrder {
+            index: self.index,
+            draining: draining.then(|| ActiveDrain {
+                since_ms: self.now,
+                by: by.to_owned(),
+            }),
+        };
+        self.state.drains.insert(node_id, order);
+        self.mark_changed(RecordKey::Drain(node_id));
+        let name = &node.name;
+        let (kind, text) = match draining {
+            true => (
+                EventKind::NodeDrained,
+                format!("{by} drained {name}: it takes no new traffic and keeps its seat"),
+            ),
+            false => (
+                EventKind::NodeUndrained,
+                self.state.text_for_level(
+                    format!("{by} undrained {name}"),
+                    format!("{by} let {name} take traffic again"),
+                ),
+            ),
+        };
+        self.emit(kind, text).node(&node);
+        Ok(CommandOutput::Done)
+    }
+
+    pub(super) fn apply_report_restart(
+        &mut self,
+        node_id: NodeId,
+        by: &str,
+        problem: Option<&str>,
+    ) -> Result<CommandOutput, CommandError> {
+        let node = self.require_node(node_id)?;
+        let name = &node.name;
+        let (kind, text) = match problem {
+            None => (
+                EventKind::GatewayRestarted,
+                format!("{by} restarted the gateway of {name}"),
+            ),
+            Some(problem) => (
+                EventKind::GatewayRestartFailed,
+                self.state.text_for_level(
+                    format!("{by} failed to restart the gateway of {name}: {problem}"),
+                    format!("{by} wanted to restart the gateway of {name}: {problem}"),
+                ),
+            ),
+        };
+        self.emit(kind, text).node(&node);
+        Ok(CommandOutput::Done)
+    }
+
+    pub(super) fn apply_report_drift(
+        &mut self,
+        node_id: NodeId,
+        drift: Option<&FileDrift>,
+    ) -> Result<CommandOutput, CommandError> {
+        let node = self.require_node(node_id)?;
+        let name = &node.name;
+        let Some(drift) = drift else {
+            if self.state.drifts.remove(&node_id).is_none() {
+                return Ok(CommandOutput::Unchanged);
+            }
+            self.mark_changed(RecordKey::Drift(node_id));
+            let text = self.state.text_for_level(
+                format!("the gateway file of {name} is restored"),
+                format!("the gateway file of {name} is again what the node wrote"),
+            );
+            self.emit(EventKind::DriftGone, text).node(&node);
+            return Ok(CommandOutput::Done);
+        };
+        let previous = self.state.drifts.get(&node_id);
+        if previous.is_some_and(|previous| previous.is_same(drift)) {
+            return Ok(CommandOutput::Unchanged);
+        }
+        let text = format!("{name}: {} ({})", drift.reason, drift.file);
+        let drift = FileDrift {
+            found_ms: self.now,
+            ..drift.clone()
+        };
+        self.state.drifts.insert(node_id, drift);
+        self.mark_changed(RecordKey::Drift(node_id));
+        self.emit(EventKind::DriftFound, text).node(&node);
+        Ok(CommandOutput::Done)
+    }
+
+    /// For a node that is gone for good. The word that it may take traffic stays: should it come back, it may still
+    /// believe the older one.
+    pub(super) fn clear_node_operations(&mut self, node_id: NodeId) {
+        if self.state.drifts.remove(&node_id).is_some() {
+            self.mark_changed(RecordKey::Drift(node_id));
+        }
+        if self.state.address_changes.remove(&node_id).is_some() {
+            self.mark_changed(RecordKey::NodeMove(node_id));
+        }
+        if self.state.draining(node_id).is_some() {
+            let order = DrainOrder {
+                index: self.index,
+                draining: None,
+            };
+            self.state.drains.insert(node_id, order);
+            self.mark_changed(RecordKey::Drain(node_id));
+        }
+    }
+
+    /// What was said of nodes goes with their records. Of words on draining the newest stay: who was drained may come back,
+    /// and still believes it.
+    pub(super) fn prune_orphaned_node_data(&mut self) {
+        for id in self.orphaned_ids(&self.state.drifts) {
+            self.state.drifts.remove(&id);
+            self.mark_changed_unique(RecordKey::Drift(id));
+        }
+        for id in self.orphaned_ids(&self.state.address_changes) {
+            self.state.address_changes.remove(&id);
+            self.mark_changed_unique(RecordKey::NodeMove(id));
+        }
+        for id in self.orphaned_ids(&self.state.labels) {
+            self.state.labels.remove(&id);
+            self.mark_changed_unique(RecordKey::Labels(id));
+        }
+        for id in self.orphaned_ids(&self.state.node_profiles) {
+            self.state.node_profiles.remove(&id);
+            self.mark_changed_unique(RecordKey::NodeProfile(id));
+        }
+        let mut drained = self.orphaned_ids(&self.state.drains);
+        let surplus = drained.len().saturating_sub(MAX_ORPHANED_DRAINS);
+        drained.sort_by_key(|id| self.state.drain_order(*id).map(|order| order.index));
+        for id in drained.into_iter().take(surplus) {
+            self.state.drains.remove(&id);
+            self.mark_changed_unique(RecordKey::Drain(id));
+        }
+    }
+
+    fn orphaned_ids<T>(&self, records: &OrdMap<NodeId, T>) -> Vec<NodeId> {
+        let nodes = &self.state.nodes;
+        let ids = records.keys().filter(|id| !nodes.contains_key(id));
+        ids.copied().collect()
+    }
+
+    fn require_node(&self, node_id: NodeId) -> Result<NodeRecord, CommandError> {
+        let node = self.state.nodes.get(&node_id).cloned();
+        node.ok_or(CommandError::NoSuchNode(node_id))
+    }
+}
