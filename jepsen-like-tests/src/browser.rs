@@ -96,7 +96,7 @@ impl Browser {
         dir: &Path,
         environment: &[(&str, &str)],
     ) -> Result<Self> {
-        let port = crate::ports::free(1)?[0];
+        let port = crate::ports::reserve_many(1)?[0];
         let profile = dir.join("browser-profile");
         std::fs::create_dir_all(&profile)?;
         let process = Process::start_with(

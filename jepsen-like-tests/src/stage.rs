@@ -57,7 +57,7 @@ impl Stage {
             );
         }
         let node_count = options.nodes + 1;
-        let ports = crate::ports::free(
+        let ports = crate::ports::reserve_many(
             MANAGERS * managers::PORTS_EACH + node_count * nodes::PORTS_EACH + 1,
         )?;
         let (backend_port, ports) = ports.split_first().context("no ports")?;

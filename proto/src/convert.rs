@@ -6,15 +6,15 @@ use uuid::Uuid;
 #[error(
     "field {field} has {found} bytes instead of {expected}: the sender speaks another version of the protocol"
 )]
-pub struct FieldError {
+pub struct FieldLengthError {
     pub field: &'static str,
     pub expected: usize,
     pub found: usize,
 }
 
 /// Reads a UUID of 16 bytes.
-pub fn uuid_from(field: &'static str, bytes: &[u8]) -> Result<Uuid, FieldError> {
-    Uuid::from_slice(bytes).map_err(|_| FieldError {
+pub fn uuid_from(field: &'static str, bytes: &[u8]) -> Result<Uuid, FieldLengthError> {
+    Uuid::from_slice(bytes).map_err(|_| FieldLengthError {
         field,
         expected: 16,
         found: bytes.len(),
@@ -22,8 +22,8 @@ pub fn uuid_from(field: &'static str, bytes: &[u8]) -> Result<Uuid, FieldError> 
 }
 
 /// Reads a SHA-256 of 32 bytes.
-pub fn digest_from(field: &'static str, bytes: &[u8]) -> Result<Digest, FieldError> {
-    let bytes: [u8; 32] = bytes.try_into().map_err(|_| FieldError {
+pub fn digest_from(field: &'static str, bytes: &[u8]) -> Result<Digest, FieldLengthError> {
+    let bytes: [u8; 32] = bytes.try_into().map_err(|_| FieldLengthError {
         field,
         expected: 32,
         found: bytes.len(),

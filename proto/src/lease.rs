@@ -32,7 +32,7 @@ impl LeaseClaims {
     }
 
     /// Reads claims whose signature has been verified, for the node `node_id`.
-    pub fn read(bytes: &[u8], node_id: &str) -> Result<Self, LeaseError> {
+    pub fn parse(bytes: &[u8], node_id: &str) -> Result<Self, LeaseError> {
         let claims: Self = serde_json::from_slice(bytes)
             .map_err(|error| LeaseError::Malformed(error.to_string()))?;
         if claims.node_id != node_id {

@@ -14,14 +14,14 @@ pub mod manager {
     tonic::include_proto!("krakend.manager.v1");
 }
 
+pub mod connection_limit;
 mod convert;
-pub mod guests;
 pub mod join;
 mod lease;
-pub mod private;
+pub mod private_files;
 pub mod tls;
 
-pub use convert::{FieldError, digest_from, uuid_from};
+pub use convert::{FieldLengthError, digest_from, uuid_from};
 pub use lease::{LeaseClaims, LeaseError};
 pub use sample::{
     SampleError, decode_sample, decode_served_sample, encode_sample, encode_served_sample,

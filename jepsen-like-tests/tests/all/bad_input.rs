@@ -78,7 +78,7 @@ impl Group {
 
 fn manager(dir: &Path, number: usize) -> Result<Manager> {
     let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-    let ports = ports::free(PORTS_EACH)?;
+    let ports = ports::reserve_many(PORTS_EACH)?;
     Manager::new(number, dir, &program, [ports[0], ports[1], ports[2]])
 }
 
@@ -301,7 +301,7 @@ async fn a_retried_publication_with_the_same_key_is_done_once() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_manager_cannot_open_the_same_data_directory() -> Result<()> {
     let group = Group::start().await?;
-    let ports = ports::free(PORTS_EACH)?;
+    let ports = ports::reserve_many(PORTS_EACH)?;
     let flags = [
         ("--listen-http", ports[0]),
         ("--listen-nodes", ports[1]),

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use jepsen_like_tests::backend::Backend;
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::Process;
 use jepsen_like_tests::wait::{Seen, until};
 use serde_json::json;
@@ -19,7 +19,7 @@ async fn answers_of_both_gateways_are_compared_by_endpoint_while_krakend_serves(
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
-    let ports = free(4)?;
+    let ports = reserve_many(4)?;
     let backend = Backend::start(ports[3]).await?;
     let dir = tempfile::tempdir()?;
     let at = |name: &str| dir.path().join(name);

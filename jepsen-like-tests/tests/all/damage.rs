@@ -21,7 +21,7 @@ const EXIT_DAMAGED: i32 = 74;
 
 fn managers(dir: &Path, count: usize) -> Result<Vec<Manager>> {
     let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-    let free = ports::free(PORTS_EACH * count)?;
+    let free = ports::reserve_many(PORTS_EACH * count)?;
     let secret = dir.join("group-secret");
     write_secret(&secret)?;
     let mut managers = Vec::new();

@@ -349,7 +349,7 @@ async fn every_page_opens_and_configurations_are_published_in_a_browser() -> Res
     let dir = pictures()?;
     let group = Group::start(3).await?;
     let pool = Pool::start(&group, NODES).await?;
-    let ports = ports::free(2)?;
+    let ports = ports::reserve_many(2)?;
     let (orders, users) = (
         Backend::start(ports[0]).await?,
         Backend::start(ports[1]).await?,

@@ -192,7 +192,7 @@ async fn add_a_manager(page: &Page<'_>) -> Result<Manager> {
     page.click("create-invitation").await?;
     let token = page.browser.text("manager-token", LIMIT).await?;
     let lines = page.browser.text("manager-settings", LIMIT).await?;
-    let ports = ports::free(PORTS_EACH)?;
+    let ports = ports::reserve_many(PORTS_EACH)?;
     let program = sibling_bin_dir()?.join("krakend-cluster-manager");
     let ports = [ports[0], ports[1], ports[2]];
     let mut fourth = Manager::new(4, page.group.dir.path(), &program, ports)?;

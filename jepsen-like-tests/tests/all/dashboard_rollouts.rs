@@ -266,7 +266,7 @@ async fn a_rollout_is_followed_and_steered_in_a_browser() -> Result<()> {
     let labels = |at: usize| format!("labels:\n  tier: edge\n  zone: {}\n", ZONES[at]);
     let count = ZONES.len();
     let pool = Pool::start_on(&group, count, |_| Ipv4Addr::LOCALHOST, labels, count).await?;
-    let backend = Backend::start(ports::free(1)?[0]).await?;
+    let backend = Backend::start(ports::reserve_many(1)?[0]).await?;
     let browser = Browser::start(&programs, group.dir.path()).await?;
     let mut page = Page::new(&browser, &group, 0);
     page.axe = axe;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::Backend;
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::Process;
 use jepsen_like_tests::wait::{Seen, until};
 use nix::sys::signal::{Signal, kill};
@@ -29,7 +29,7 @@ impl Project {
     fn new() -> Result<Self> {
         let project = Self {
             dir: tempfile::tempdir()?,
-            port: free(1)?[0],
+            port: reserve_many(1)?[0],
         };
         std::os::unix::fs::symlink(
             sibling_bin_dir()?.join("krakend-node"),
@@ -257,7 +257,7 @@ fn check_compiles_named_scripts_and_only_warns_of_missing_files() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn templates_overrides_and_the_debug_flag_work_with_both_gateways() -> Result<()> {
     let project = Project::new()?;
-    let backend = Backend::start(free(1)?[0]).await?;
+    let backend = Backend::start(reserve_many(1)?[0]).await?;
     let main = r#"{"version": 4, "port": 1, "listen_ip": "127.0.0.1", "timeout": "100ms", "host": {{ marshal .shop.hosts }},
         "endpoints": [{{ template "endpoint.tmpl" "/slow" }}{{ include "absent.json" }}]}"#;
     let endpoint = r#"{"endpoint": "{{ . }}", "input_headers": ["X-Key"], "backend": [{"url_pattern": "{{ . }}"}], "extra_config":

@@ -107,7 +107,7 @@ async fn counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Result<()
         None => Pool::start(&group, NODES).await?,
     };
     pool.all_joined(LIMIT).await?;
-    let backend = Backend::start(ports::free(1)?[0]).await?;
+    let backend = Backend::start(ports::reserve_many(1)?[0]).await?;
     let document = json!({
         "version": 3,
         "host": [backend.url()],

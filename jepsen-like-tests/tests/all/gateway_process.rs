@@ -10,7 +10,7 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::Process;
 use jepsen_like_tests::wait::{Seen, until};
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ struct Gateway {
 
 impl Gateway {
     async fn start(mut document: Value, environment: &[(&str, &str)]) -> Result<Self> {
-        let (dir, port) = (tempfile::tempdir()?, free(1)?[0]);
+        let (dir, port) = (tempfile::tempdir()?, reserve_many(1)?[0]);
         let file = dir.path().join("krakend.json");
         (document["version"], document["port"]) = (json!(3), json!(port));
         document["listen_ip"] = json!("127.0.0.1");

@@ -69,7 +69,7 @@ impl Balancer {
         dns: &[SocketAddr],
         agent_port: u16,
     ) -> Result<Self> {
-        let address = loopback(ports::free(1)?[0]);
+        let address = loopback(ports::reserve_many(1)?[0]);
         let socket = dir.join("haproxy.sock");
         let mut text = CONFIGURATION.to_owned();
         let mut replace = |from: &str, to: &str| -> Result<()> {
@@ -250,11 +250,11 @@ async fn behind_haproxy_no_request_fails_and_every_node_gets_its_share() -> Resu
         skip("no haproxy on the PATH or unpacked: run `cargo xtask setup`");
         return Ok(());
     };
-    let dns: Vec<_> = ports::free(3)?.into_iter().map(loopback).collect();
+    let dns: Vec<_> = ports::reserve_many(3)?.into_iter().map(loopback).collect();
     let group = Group::start_each(3, |at| format!("listen_dns: {}\n", dns[at])).await?;
-    let backend = Backend::start(ports::free(1)?[0]).await?;
+    let backend = Backend::start(ports::reserve_many(1)?[0]).await?;
     // Agents have one port on all nodes, as on machines of their own: each node has a loopback address of its own.
-    let agent_port = ports::free(1)?[0];
+    let agent_port = ports::reserve_many(1)?[0];
     let host = |at: usize| Ipv4Addr::new(127, 0, 7, 1 + at as u8);
     let settings = |at: usize| {
         format!(

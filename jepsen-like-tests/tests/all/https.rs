@@ -33,7 +33,7 @@ async fn secure_manager(settings: &str) -> Result<(tempfile::TempDir, Manager)> 
     let secret = dir.path().join("group-secret");
     write_secret(&secret)?;
     let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-    let ports = ports::free(PORTS_EACH)?;
+    let ports = ports::reserve_many(PORTS_EACH)?;
     let mut manager = Manager::new(1, dir.path(), &program, [ports[0], ports[1], ports[2]])?;
     manager.configure(&[manager.managers], &secret, 5)?;
     let mut file = std::fs::OpenOptions::new()

@@ -104,7 +104,7 @@ async fn a_real_krakend_is_drained_restarted_read_and_its_edited_file_adopted() 
     let group = Group::start(3).await?;
     let pool = Pool::start_krakend(&group, 1, &krakend).await?;
     pool.all_joined(LIMIT).await?;
-    let backend = Backend::start(ports::free(1)?[0]).await?;
+    let backend = Backend::start(ports::reserve_many(1)?[0]).await?;
     let document = json!({
         "version": 3, "name": "Sample", "timeout": "2s",
         "endpoints": [{

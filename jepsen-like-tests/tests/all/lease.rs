@@ -248,7 +248,7 @@ async fn a_node_without_a_lease_finds_managers_that_moved_through_a_node_that_it
     .await?;
     pool.kill(0).await?;
     let away = Instant::now();
-    for (at, port) in ports::free(3)?.into_iter().enumerate() {
+    for (at, port) in ports::reserve_many(3)?.into_iter().enumerate() {
         group.kill(at).await?;
         let manager = &mut group.managers[at];
         let moved = ports::loopback(port);

@@ -58,7 +58,7 @@ async fn alarm(group: &Group, kind: &str, wanted: bool) -> Result<Value> {
 async fn requests_for_endpoints_that_a_version_took_away_are_an_alarm_with_the_way_back()
 -> Result<()> {
     let group = Group::start(1).await?;
-    let backend = Backend::start(ports::free(1)?[0]).await?;
+    let backend = Backend::start(ports::reserve_many(1)?[0]).await?;
     let pool = Pool::start(&group, 1).await?;
     let good = write(
         &group,

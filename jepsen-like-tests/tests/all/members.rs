@@ -92,7 +92,7 @@ impl Group {
         let dir = tempfile::tempdir()?;
         let secret = dir.path().join("group-secret");
         write_secret(&secret)?;
-        let ports = ports::free(3)?;
+        let ports = ports::reserve_many(3)?;
         let ports = [ports[0], ports[1], ports[2]];
         let managers: Result<Vec<_>> = (1..=count)
             .map(|n| Manager::new(dir.path(), n, ports))
@@ -414,7 +414,7 @@ async fn start_node(group: &Group, fleet: &str) -> Result<Node> {
     let arguments = ["token", "create-join", "--fleet", fleet, "--ttl", "1h"];
     let token = group.command(&arguments).await?;
     write_private(&dir.join("join-token"), token.trim())?;
-    let ports = ports::free(3)?;
+    let ports = ports::reserve_many(3)?;
     let [public, gossip, api] = [0, 1, 2].map(|n| ports::loopback(ports[n]));
     let settings = dir.join("service.yml");
     let text = format!(

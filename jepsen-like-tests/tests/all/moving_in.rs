@@ -8,7 +8,7 @@ use jepsen_like_tests::backend::Backend;
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::Process;
 use jepsen_like_tests::wait::{Seen, until};
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ async fn a_live_machine_moves_from_krakend_to_a_node_and_back() -> Result<()> {
         return Ok(());
     };
     let group = Group::start(1).await?;
-    let ports = free(4)?;
+    let ports = reserve_many(4)?;
     let backend = Backend::start(ports[3]).await?;
     let endpoint = |path: &str| json!({"endpoint": path, "backend": [{"host": [backend.url()], "url_pattern": "/users/{id}"}]});
     let mut document = json!({

@@ -83,7 +83,7 @@ impl Prometheus {
         std::fs::write(dir.join("prometheus.yml"), text)?;
         std::fs::copy(monitoring().join("rules.yml"), dir.join("rules.yml"))?;
         check(programs, &["check", "config"], &dir.join("prometheus.yml"))?;
-        let address = loopback(ports::free(1)?[0]);
+        let address = loopback(ports::reserve_many(1)?[0]);
         let arguments = [
             format!("--config.file={}", dir.join("prometheus.yml").display()),
             format!("--storage.tsdb.path={}", dir.join("data").display()),
@@ -207,7 +207,7 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
     let group = Group::start(3).await?;
     let pool = Pool::start(&group, NODES).await?;
     pool.all_joined(LIMIT).await?;
-    let ports = ports::free(2)?;
+    let ports = ports::reserve_many(2)?;
     let backend = Backend::start(ports[0]).await?;
     let document = json!({
         "version": 3,

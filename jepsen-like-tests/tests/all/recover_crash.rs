@@ -33,7 +33,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 /// The data directory of a group of one that has written something and was killed.
 async fn data_dir(dir: &Path) -> Result<Manager> {
     let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-    let ports = ports::free(PORTS_EACH)?;
+    let ports = ports::reserve_many(PORTS_EACH)?;
     let mut manager = Manager::new(1, dir, &program, [ports[0], ports[1], ports[2]])?;
     let secret = dir.join("group-secret");
     write_secret(&secret)?;

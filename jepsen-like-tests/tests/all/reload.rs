@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use jepsen_like_tests::backend::Backend;
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::Process;
 use jepsen_like_tests::wait::{Seen, until};
 use nix::sys::signal::{Signal, kill};
@@ -69,7 +69,7 @@ enum As {
 
 async fn reload(how: As, gateway: &str, krakend: Option<&Path>) -> Result<()> {
     println!("{how:?} with the gateway {gateway}");
-    let ports = free(4)?;
+    let ports = reserve_many(4)?;
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("krakend.json");
     std::fs::write(&file, document(ports[0], ports[2], &["/old"]))?;

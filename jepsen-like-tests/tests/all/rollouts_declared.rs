@@ -92,7 +92,10 @@ async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_acc
 async fn a_webhook_pauses_fails_and_passes_a_rollout_and_only_admins_set_it() -> Result<()> {
     let staged = Staged::start(1).await?;
     let set = |url: String| format!("fleets check set smoke --webhook {url}");
-    let closed = format!("http://127.0.0.1:{}/hook-secret-1234", ports::free(1)?[0]);
+    let closed = format!(
+        "http://127.0.0.1:{}/hook-secret-1234",
+        ports::reserve_many(1)?[0]
+    );
     let output = staged.run(&set(closed), 0).await?;
     ensure!(!output.contains("hook-secret"), "{output}");
     let token = staged
@@ -142,7 +145,10 @@ async fn a_real_prometheus_decides_by_the_bound() -> Result<()> {
         return Ok(());
     };
     let staged = Staged::start(1).await?;
-    let (dir, address) = (staged.group.dir.path(), loopback(ports::free(1)?[0]));
+    let (dir, address) = (
+        staged.group.dir.path(),
+        loopback(ports::reserve_many(1)?[0]),
+    );
     std::fs::write(dir.join("prometheus.yml"), "{}")?;
     let arguments = [
         format!("--config.file={}/prometheus.yml", dir.display()),

@@ -37,7 +37,7 @@ async fn a_wrong_host_a_lost_endpoint_a_lost_validator_and_a_leak_go_back_from_t
     let clients = Clients::start(&staged.pool, &[USERS, Habit::KeepAlive("/admin", 20)]);
 
     let mut wrong_host = staged.document("wrong host");
-    let nobody = format!("http://127.0.0.1:{}", ports::free(1)?[0]);
+    let nobody = format!("http://127.0.0.1:{}", ports::reserve_many(1)?[0]);
     wrong_host["endpoints"][0]["backend"][0]["host"] = json!([nobody]);
     goes_back(
         &staged,

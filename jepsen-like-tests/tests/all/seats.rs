@@ -160,7 +160,7 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
     let group = Arc::new(group);
     let stop = Arc::new(AtomicBool::new(false));
     let watching = watch(group.clone(), stop.clone());
-    let free = ports::free(3 * NODES)?;
+    let free = ports::reserve_many(3 * NODES)?;
     let leader = group.leader().await?;
     // In the middle of it the leader dies.
     let killed = kill_with_seats(group.clone(), leader, 3);

@@ -232,7 +232,7 @@ async fn the_secret_is_rotated_under_traffic_and_the_removed_one_opens_nothing()
 
 /// A manager that has nothing but the removed secret is not let in, and says what to do.
 async fn an_outsider_is_refused(stage: &Stage, dir: &Path, old: &str) -> Result<()> {
-    let ports = ports::free(PORTS_EACH)?;
+    let ports = ports::reserve_many(PORTS_EACH)?;
     let program = sibling_bin_dir()?.join("krakend-cluster-manager");
     let mut outsider = Manager::new(9, dir, &program, [ports[0], ports[1], ports[2]])?;
     let file = dir.join("old-secret");

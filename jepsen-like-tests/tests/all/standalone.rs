@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::backend::Backend;
 use jepsen_like_tests::http::Ask;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::Process;
 use jepsen_like_tests::wait::{Seen, until};
 use serde_json::json;
@@ -63,7 +63,7 @@ struct Files {
 }
 
 fn files() -> Result<Files> {
-    let ports = free(2)?;
+    let ports = reserve_many(2)?;
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("krakend.json");
     let endpoint = |path: &str| {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::ports::{free, loopback};
+use jepsen_like_tests::ports::{loopback, reserve_many};
 use jepsen_like_tests::process::Process;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ async fn a_node_says_when_it_serves_that_it_lives_and_when_it_ends() -> Result<(
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path)?;
     socket.set_read_timeout(Some(LIMIT))?;
-    let ports = free(4)?;
+    let ports = reserve_many(4)?;
     let [nobody, public, gossip, api] = [0, 1, 2, 3].map(|at| loopback(ports[at]));
     let settings = dir.path().join("service.yml");
     let text = format!(

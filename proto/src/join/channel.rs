@@ -15,12 +15,12 @@ use tonic::transport::{Channel, Endpoint};
 use super::SERVER_NAME;
 
 /// TCP, TLS and HTTP/2 together.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Samples are 1 MiB at most, chunks 256 KiB.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
 /// An open connection to one manager.
-pub struct Connection {
+pub struct ManagerConnection {
     pub client: NodeServiceClient<Channel>,
     /// This machine's address towards that manager.
     pub local_ip: IpAddr,
@@ -30,7 +30,7 @@ pub struct Connection {
 /// Why a manager was not reached.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    #[error("the manager at {0} did not answer within {CONNECT_WITHIN:?}")]
+    #[error("the manager at {0} did not answer within {CONNECT_TIMEOUT:?}")]
     Timeout(String),
     #[error("the manager at {at} is not reached: {source}")]
     Tcp { at: String, source: io::Error },
@@ -45,13 +45,16 @@ pub enum ConnectError {
 }
 
 /// Opens one connection; `address` is host:port, the name is resolved now.
-pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Connection, ConnectError> {
-    tokio::time::timeout(CONNECT_WITHIN, open(address, tls))
+pub async fn connect(
+    address: &str,
+    tls: Arc<ClientConfig>,
+) -> Result<ManagerConnection, ConnectError> {
+    tokio::time::timeout(CONNECT_TIMEOUT, open(address, tls))
         .await
         .unwrap_or_else(|_| Err(ConnectError::Timeout(address.into())))
 }
 
-async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<Connection, ConnectError> {
+async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<ManagerConnection, ConnectError> {
     let at = || address.to_owned();
     let tcp_error = |source| ConnectError::Tcp { at: at(), source };
     let resolved = tokio::net::lookup_host(address).await.map_err(tcp_error)?;
@@ -71,22 +74,25 @@ async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<Connection, Conne
         .await
         .map_err(|error| tls_error(address, &error))?;
     // A session is one connection: tonic gets this one and no second.
-    let ready = Arc::new(Mutex::new(Some(TokioIo::new(stream))));
+    let stream_slot = Arc::new(Mutex::new(Some(TokioIo::new(stream))));
     let connector = tower::service_fn(move |_| {
-        let taken = ready.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let taken = stream_slot
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         async move { taken.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
     });
-    let protocol = |error: tonic::transport::Error| ConnectError::Protocol {
+    let protocol_error = |error: tonic::transport::Error| ConnectError::Protocol {
         at: at(),
         reason: error.to_string(),
     };
     let channel = Endpoint::try_from(format!("http://{SERVER_NAME}"))
-        .map_err(protocol)?
+        .map_err(protocol_error)?
         .connect_with_connector(connector)
         .await
-        .map_err(protocol)?;
+        .map_err(protocol_error)?;
     let client = NodeServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    Ok(Connection {
+    Ok(ManagerConnection {
         client,
         local_ip,
         peer,

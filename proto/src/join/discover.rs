@@ -6,9 +6,9 @@ use krakend_domain::Digest;
 use tonic::{Code, Status};
 
 use super::pin::unverified_tls;
-use super::{ConnectError, JoinSecret, TlsError, connect};
+use super::{ConnectError, JoinSecret, TlsSetupError, connect};
 use crate::node::{DiscoverRequest, UnknownSecret};
-use crate::{FieldError, digest_from};
+use crate::{FieldLengthError, digest_from};
 
 pub const NONCE_BYTES: usize = 32;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,11 +27,11 @@ pub struct DiscoveryResult<'s> {
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoverError {
     #[error(transparent)]
-    Tls(#[from] TlsError),
+    Tls(#[from] TlsSetupError),
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error(transparent)]
-    Field(#[from] FieldError),
+    Field(#[from] FieldLengthError),
     #[error("the manager at {0} did not respond in time")]
     Timeout(String),
     #[error("the manager at {0} knows no join secrets: upgrade it, or use a join token")]
@@ -79,7 +79,7 @@ async fn discover_at<'s>(
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.discover(request)).await;
     let response = response.map_err(|_| DiscoverError::Timeout(address.into()))?;
     let response = response
-        .map_err(|status| failed(address, &status))?
+        .map_err(|status| error_from_status(address, &status))?
         .into_inner();
     let Some(secret) = secrets.iter().find(|it| it.has_signed(&nonce, &response)) else {
         // Only for the operator's sake: the error is the same whether or not it arrives.
@@ -98,7 +98,7 @@ async fn discover_at<'s>(
     })
 }
 
-fn failed(address: &str, status: &Status) -> DiscoverError {
+fn error_from_status(address: &str, status: &Status) -> DiscoverError {
     const MAX_REASON_CHARS: usize = 300;
     let at = address.to_owned();
     if status.code() == Code::Unimplemented {

@@ -7,11 +7,11 @@ mod pin;
 mod secret;
 mod token;
 
-pub use channel::{ConnectError, Connection, connect};
+pub use channel::{ConnectError, ManagerConnection, connect};
 pub use discover::{DiscoverError, DiscoveryResult, NONCE_BYTES, discover};
-pub use pin::{PinnedAuthority, TlsError, enrolment_tls};
+pub use pin::{PinnedCaVerifier, TlsSetupError, enrolment_tls};
 pub use secret::{JoinSecret, MIN_SECRET_CHARS, ShortSecretError};
-pub use token::{JoinRole, JoinToken, JoinTokenError, TokenText};
+pub use token::{JoinRole, JoinToken, JoinTokenError, JoinTokenPayload};
 
 /// The DNS name in every manager's certificate. Addresses prove nothing.
 pub const SERVER_NAME: &str = "manager.krakend-cluster";

@@ -10,17 +10,17 @@ use rustls::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::tls::{TrustedTime, at};
+use crate::tls::{TrustedTime, verify_at};
 
 /// Accepts a server whose chain holds the authority with this SHA-256 and whose leaf that authority signed.
 #[derive(Debug)]
-pub struct PinnedAuthority {
+pub struct PinnedCaVerifier {
     /// `None` accepts any server.
     sha256: Option<Digest>,
     provider: Arc<CryptoProvider>,
 }
 
-impl PinnedAuthority {
+impl PinnedCaVerifier {
     pub fn new(sha256: Digest, provider: Arc<CryptoProvider>) -> Self {
         Self {
             sha256: Some(sha256),
@@ -34,7 +34,7 @@ impl PinnedAuthority {
     }
 }
 
-impl ServerCertVerifier for PinnedAuthority {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -58,7 +58,7 @@ impl ServerCertVerifier for PinnedAuthority {
                 .build()
                 .map_err(|error| Error::General(error.to_string()))?;
         // A machine that joins may not know the time yet; the pin is proof enough.
-        at(&TrustedTime::unknown(), |now| {
+        verify_at(&TrustedTime::unknown(), |now| {
             verifier.verify_server_cert(leaf, intermediates, name, ocsp, now)
         })
     }
@@ -93,27 +93,27 @@ impl ServerCertVerifier for PinnedAuthority {
 /// The TLS library cannot be set up as this needs it.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS cannot be set up: {0}")]
-pub struct TlsError(String);
+pub struct TlsSetupError(String);
 
 /// TLS without a certificate, to a manager of the authority that a join token pins.
-pub fn enrolment_tls(ca_sha256: Digest) -> Result<Arc<ClientConfig>, TlsError> {
+pub fn enrolment_tls(ca_sha256: Digest) -> Result<Arc<ClientConfig>, TlsSetupError> {
     client_config(Some(ca_sha256))
 }
 
 /// TLS to a server that is not authenticated. Only for a request without secrets whose response is signed.
-pub(super) fn unverified_tls() -> Result<Arc<ClientConfig>, TlsError> {
+pub(super) fn unverified_tls() -> Result<Arc<ClientConfig>, TlsSetupError> {
     client_config(None)
 }
 
-fn client_config(sha256: Option<Digest>) -> Result<Arc<ClientConfig>, TlsError> {
+fn client_config(sha256: Option<Digest>) -> Result<Arc<ClientConfig>, TlsSetupError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = PinnedAuthority {
+    let verifier = PinnedCaVerifier {
         sha256,
         provider: provider.clone(),
     };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(|error| TlsError(error.to_string()))?
+        .map_err(|error| TlsSetupError(error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
@@ -128,49 +128,49 @@ mod tests {
     use super::*;
     use crate::join::SERVER_NAME;
 
-    struct Group {
+    struct TestCa {
         ca: CertificateDer<'static>,
         issuer: Issuer<'static, KeyPair>,
     }
 
-    fn group() -> Group {
+    fn test_ca() -> TestCa {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let ca = params.self_signed(&key).expect("signed").der().clone();
         let issuer = Issuer::new(params, key);
-        Group { ca, issuer }
+        TestCa { ca, issuer }
     }
 
-    fn leaf(group: &Group, name: &str) -> CertificateDer<'static> {
+    fn leaf(ca: &TestCa, name: &str) -> CertificateDer<'static> {
         let key = KeyPair::generate().expect("a key");
         let params = CertificateParams::new([name.to_owned()]).expect("params");
         params
-            .signed_by(&key, &group.issuer)
+            .signed_by(&key, &ca.issuer)
             .expect("signed")
             .der()
             .clone()
     }
 
-    fn accepts(pin: &Group, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> bool {
+    fn accepts(pin: &TestCa, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> bool {
         let sha256 = Digest(Sha256::digest(&pin.ca).into());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let name = ServerName::try_from(SERVER_NAME).expect("a name");
-        PinnedAuthority::new(sha256, provider)
+        PinnedCaVerifier::new(sha256, provider)
             .verify_server_cert(leaf, chain, &name, &[], UnixTime::now())
             .is_ok()
     }
 
     #[test]
     fn a_manager_of_the_pinned_authority_is_accepted() {
-        let ours = group();
+        let ours = test_ca();
         let leaf = leaf(&ours, SERVER_NAME);
         assert!(accepts(&ours, &leaf, std::slice::from_ref(&ours.ca)));
     }
 
     #[test]
     fn another_authority_a_foreign_leaf_and_another_name_are_refused() {
-        let (ours, theirs) = (group(), group());
+        let (ours, theirs) = (test_ca(), test_ca());
         let good = leaf(&ours, SERVER_NAME);
         let foreign = leaf(&theirs, SERVER_NAME);
         let chain = std::slice::from_ref(&ours.ca);

@@ -30,7 +30,7 @@ pub struct JoinTokenError(pub &'static str);
 
 /// The JSON inside of a token.
 #[derive(Serialize, Deserialize)]
-pub struct TokenText {
+pub struct JoinTokenPayload {
     pub id: Uuid,
     /// 32 bytes as base64url.
     pub secret: String,
@@ -48,7 +48,7 @@ fn is_node(role: &JoinRole) -> bool {
     *role == JoinRole::Node
 }
 
-impl TokenText {
+impl JoinTokenPayload {
     /// `kjt1.` and base64url of JSON.
     pub fn encode(&self) -> String {
         // Strings only: serialising cannot fail.
@@ -70,7 +70,7 @@ impl JoinToken {
             .ok_or(malformed("it does not begin with `kjt1.`"))?;
         let json = URL_SAFE_NO_PAD.decode(body);
         let json = Zeroizing::new(json.map_err(|_| malformed("it is cut off or altered"))?);
-        let text: TokenText =
+        let text: JoinTokenPayload =
             serde_json::from_slice(&json).map_err(|_| malformed("a field is missing or wrong"))?;
         let secret = URL_SAFE_NO_PAD.decode(Zeroizing::new(text.secret).as_bytes());
         let secret = secret.map_err(|_| malformed("its secret is altered"))?;
@@ -93,8 +93,8 @@ impl JoinToken {
 mod tests {
     use super::*;
 
-    fn text(secret: &[u8], fleet: &str) -> String {
-        TokenText {
+    fn token_text(secret: &[u8], fleet: &str) -> String {
+        JoinTokenPayload {
             id: Uuid::from_u128(7),
             secret: URL_SAFE_NO_PAD.encode(secret),
             fleet: fleet.into(),
@@ -105,7 +105,7 @@ mod tests {
         .encode()
     }
 
-    fn reason(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         JoinToken::parse(text)
             .err()
             .map_or(String::new(), |error| error.to_string())
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_token_is_read_with_the_line_end_of_its_file() {
-        let text = text(&[7; 32], "default") + "\n";
+        let text = token_text(&[7; 32], "default") + "\n";
         let token = JoinToken::parse(&text).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(*token.secret, [7; 32]);
         assert_eq!(token.ca_sha256, Digest([0xab; 32]));
@@ -125,11 +125,11 @@ mod tests {
 
     #[test]
     fn broken_tokens_are_refused_without_their_text() {
-        let good = text(&[7; 32], "default");
-        assert!(reason("hello").contains("kjt1."));
-        assert!(!reason(&good[..good.len() - 3]).is_empty());
-        assert!(reason(&text(&[7; 3], "default")).contains("wrong length"));
-        assert!(!reason(&text(&[7; 3], "default")).contains("BwcH"));
-        assert!(reason(&text(&[7; 32], "No!")).contains("fleet"));
+        let good = token_text(&[7; 32], "default");
+        assert!(parse_error("hello").contains("kjt1."));
+        assert!(!parse_error(&good[..good.len() - 3]).is_empty());
+        assert!(parse_error(&token_text(&[7; 3], "default")).contains("wrong length"));
+        assert!(!parse_error(&token_text(&[7; 3], "default")).contains("BwcH"));
+        assert!(parse_error(&token_text(&[7; 32], "No!")).contains("fleet"));
     }
 }

@@ -8,7 +8,7 @@ use rustls::{
 };
 use zeroize::Zeroizing;
 
-use super::verify::{TimedServer, TrustedTime};
+use super::verify::{TrustedTime, TrustedTimeServerVerifier};
 
 /// What one end shows, and whom it believes.
 #[derive(Clone, Default)]
@@ -28,15 +28,15 @@ impl std::fmt::Debug for TlsMaterial {
 
 /// Certificates or a key that TLS cannot be set up with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the {what} cannot be used: {reason}")]
+#[error("the {subject} cannot be used: {reason}")]
 pub struct TlsError {
-    what: &'static str,
+    subject: &'static str,
     reason: String,
 }
 
-pub(super) fn wrong<E: ToString>(what: &'static str) -> impl FnOnce(E) -> TlsError {
+pub(super) fn unusable<E: ToString>(subject: &'static str) -> impl FnOnce(E) -> TlsError {
     move |error| TlsError {
-        what,
+        subject,
         reason: error.to_string(),
     }
 }
@@ -50,9 +50,9 @@ impl TlsMaterial {
         let roots = CertificateDer::pem_slice_iter(self.roots_pem.as_bytes());
         let roots: Vec<_> = roots
             .collect::<Result<_, _>>()
-            .map_err(wrong("group's authorities"))?;
+            .map_err(unusable("group's authorities"))?;
         match roots.is_empty() {
-            true => Err(wrong("group's authorities")("there is none")),
+            true => Err(unusable("group's authorities")("there is none")),
             false => Ok(roots),
         }
     }
@@ -61,22 +61,24 @@ impl TlsMaterial {
         let chain = CertificateDer::pem_slice_iter(self.chain_pem.as_bytes());
         chain
             .collect::<Result<_, _>>()
-            .map_err(wrong("certificate"))
+            .map_err(unusable("certificate"))
     }
 
     pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        PrivateKeyDer::from_pem_slice(self.key_pem.as_bytes()).map_err(wrong("private key"))
+        PrivateKeyDer::from_pem_slice(self.key_pem.as_bytes()).map_err(unusable("private key"))
     }
 }
 
-pub(super) fn store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut store = RootCertStore::empty();
+pub(super) fn root_store(
+    roots: &[CertificateDer<'static>],
+) -> Result<Arc<RootCertStore>, TlsError> {
+    let mut root_store = RootCertStore::empty();
     for root in roots {
-        store
+        root_store
             .add(root.clone())
-            .map_err(wrong("group's authorities"))?;
+            .map_err(unusable("group's authorities"))?;
     }
-    Ok(Arc::new(store))
+    Ok(Arc::new(root_store))
 }
 
 /// Mutual TLS towards a manager. How old its certificate may be is judged by `time`.
@@ -85,16 +87,16 @@ pub fn client_config(
     time: TrustedTime,
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier =
-        WebPkiServerVerifier::builder_with_provider(store(&material.roots()?)?, provider())
+        WebPkiServerVerifier::builder_with_provider(root_store(&material.roots()?)?, provider())
             .build()
-            .map_err(wrong("group's authorities"))?;
+            .map_err(unusable("group's authorities"))?;
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(wrong("TLS set-up"))?
+        .map_err(unusable("TLS set-up"))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(TimedServer::new(verifier, time)))
+        .with_custom_certificate_verifier(Arc::new(TrustedTimeServerVerifier::new(verifier, time)))
         .with_client_auth_cert(material.chain()?, material.key()?)
-        .map_err(wrong("certificate"))?;
+        .map_err(unusable("certificate"))?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }

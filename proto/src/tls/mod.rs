@@ -1,20 +1,20 @@
 //! TLS that can be exchanged while it is in use: certificates that are renewed, authorities that come and go.
 
 mod accept;
-mod closing;
+mod cancellable_stream;
 mod connect;
-mod live;
 mod material;
+mod reloadable;
 mod verify;
 
 #[cfg(test)]
 mod tests;
 
 pub use accept::accept;
-pub use closing::Closing;
+pub use cancellable_stream::CancellableStream;
 pub use connect::{connect, is_untrusted};
-pub use live::{Callers, LiveTls};
 pub use material::{TlsError, TlsMaterial, client_config};
+pub use reloadable::{ClientAuthMode, ReloadableTls};
 pub use rustls::pki_types::CertificateDer;
-pub(crate) use verify::at;
-pub use verify::{Judgement, TrustedTime};
+pub(crate) use verify::verify_at;
+pub use verify::{CertificateVerdict, TrustedTime};

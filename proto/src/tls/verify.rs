@@ -13,7 +13,7 @@ use rustls::{
     },
 };
 
-use super::material::{TlsError, provider, store, wrong};
+use super::material::{TlsError, provider, root_store, unusable};
 
 /// The time that the lives of certificates are judged by: not the machine's own clock, which may be a year off, but
 /// the group's. Without one nothing counts as too old or too young.
@@ -43,7 +43,7 @@ impl TrustedTime {
 }
 
 /// Verifies at the trusted time; without one at a time at which the certificate holds.
-pub(crate) fn at<T>(
+pub(crate) fn verify_at<T>(
     time: &TrustedTime,
     verify: impl Fn(UnixTime) -> Result<T, Error>,
 ) -> Result<T, Error> {
@@ -56,24 +56,24 @@ pub(crate) fn at<T>(
             CertificateError::NotValidYetContext { not_before, .. } => verify(not_before),
             error => Err(Error::InvalidCertificate(error)),
         },
-        done => done,
+        result => result,
     }
 }
 
 /// A manager's certificate, as its callers verify it.
 #[derive(Debug)]
-pub(super) struct TimedServer {
+pub(super) struct TrustedTimeServerVerifier {
     inner: Arc<WebPkiServerVerifier>,
     time: TrustedTime,
 }
 
-impl TimedServer {
+impl TrustedTimeServerVerifier {
     pub(super) fn new(inner: Arc<WebPkiServerVerifier>, time: TrustedTime) -> Self {
         Self { inner, time }
     }
 }
 
-impl ServerCertVerifier for TimedServer {
+impl ServerCertVerifier for TrustedTimeServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -82,7 +82,7 @@ impl ServerCertVerifier for TimedServer {
         ocsp: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        at(&self.time, |now| {
+        verify_at(&self.time, |now| {
             self.inner
                 .verify_server_cert(leaf, intermediates, name, ocsp, now)
         })
@@ -115,7 +115,7 @@ impl ServerCertVerifier for TimedServer {
 
 /// What a certificate chain proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub enum CertificateVerdict {
     /// The authority at this place of the trusted ones leads to it, and it is in its time.
     Trusted { root: usize },
     /// The same, but it ran out at this time, in milliseconds.
@@ -125,7 +125,7 @@ pub enum Judgement {
 }
 
 /// The certificates of callers.
-pub(super) struct TimedClient {
+pub(super) struct TrustedTimeClientVerifier {
     /// One for each trusted authority, in their order.
     roots: Vec<Arc<dyn ClientCertVerifier>>,
     time: TrustedTime,
@@ -133,23 +133,23 @@ pub(super) struct TimedClient {
     strict: bool,
 }
 
-impl fmt::Debug for TimedClient {
+impl fmt::Debug for TrustedTimeClientVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "TimedClient({} roots)", self.roots.len())
     }
 }
 
-impl TimedClient {
+impl TrustedTimeClientVerifier {
     pub(super) fn new(
         roots: &[CertificateDer<'static>],
         time: TrustedTime,
         strict: bool,
     ) -> Result<Self, TlsError> {
         let verifier = |root: &CertificateDer<'static>| {
-            let store = store(std::slice::from_ref(root))?;
+            let store = root_store(std::slice::from_ref(root))?;
             WebPkiClientVerifier::builder_with_provider(store, provider())
                 .build()
-                .map_err(wrong("group's authorities"))
+                .map_err(unusable("group's authorities"))
         };
         Ok(Self {
             roots: roots.iter().map(verifier).collect::<Result<_, _>>()?,
@@ -158,34 +158,37 @@ impl TimedClient {
         })
     }
 
-    pub(super) fn judge(&self, chain: &[CertificateDer<'_>]) -> Judgement {
-        let Some((leaf, rest)) = chain.split_first() else {
-            return Judgement::Unknown {
+    pub(super) fn verify_chain(&self, chain: &[CertificateDer<'_>]) -> CertificateVerdict {
+        let Some((leaf, intermediates)) = chain.split_first() else {
+            return CertificateVerdict::Unknown {
                 reason: "no certificate was shown".into(),
             };
         };
         let mut reason = String::new();
         for (root, verifier) in self.roots.iter().enumerate() {
-            let verified = at(&self.time, |now| {
-                verifier.verify_client_cert(leaf, rest, now)
+            let verified = verify_at(&self.time, |now| {
+                verifier.verify_client_cert(leaf, intermediates, now)
             });
             match verified {
-                Ok(_) => return Judgement::Trusted { root },
+                Ok(_) => return CertificateVerdict::Trusted { root },
                 Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
                     not_after,
                     ..
-                })) if verifier.verify_client_cert(leaf, rest, not_after).is_ok() => {
+                })) if verifier
+                    .verify_client_cert(leaf, intermediates, not_after)
+                    .is_ok() =>
+                {
                     let not_after_ms = not_after.as_secs().saturating_mul(1000);
-                    return Judgement::Expired { root, not_after_ms };
+                    return CertificateVerdict::Expired { root, not_after_ms };
                 }
                 Err(error) => reason = error.to_string(),
             }
         }
-        Judgement::Unknown { reason }
+        CertificateVerdict::Unknown { reason }
     }
 }
 
-impl ClientCertVerifier for TimedClient {
+impl ClientCertVerifier for TrustedTimeClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.strict
     }
@@ -204,17 +207,17 @@ impl ClientCertVerifier for TimedClient {
         if !self.strict {
             return Ok(ClientCertVerified::assertion());
         }
-        let mut last = Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        let mut last_error = Error::InvalidCertificate(CertificateError::UnknownIssuer);
         for verifier in &self.roots {
-            let verified = at(&self.time, |now| {
+            let verified = verify_at(&self.time, |now| {
                 verifier.verify_client_cert(leaf, intermediates, now)
             });
             match verified {
                 Ok(verified) => return Ok(verified),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     fn verify_tls12_signature(

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-use crate::MAX_BYTES;
-use crate::paths::MOUNTED_AT;
+use crate::MAX_BUNDLE_BYTES;
+use crate::paths::IMAGE_CONFIG_DIR;
 
 /// Stands for `..` in the stored name of a file outside the published directory.
-const PARENT: &str = "_parent";
+const PARENT_DIR_NAME: &str = "_parent";
 
 /// Read access to files by the paths that a template uses.
 pub trait FileSource {
@@ -54,15 +54,15 @@ pub fn join(dir: &str, name: &str) -> String {
 /// The name under which a bundle stores `path`. `None` for an absolute path, which belongs to one machine.
 pub fn stored_name(path: &str) -> Option<String> {
     let path = join("", path);
-    let path = path.strip_prefix(MOUNTED_AT).unwrap_or(&path);
+    let path = path.strip_prefix(IMAGE_CONFIG_DIR).unwrap_or(&path);
     let parts = path.split('/');
     let parts: Vec<_> = parts
-        .map(|it| if it == ".." { PARENT } else { it })
+        .map(|it| if it == ".." { PARENT_DIR_NAME } else { it })
         .collect();
     (!path.starts_with('/') && !path.contains('\0')).then(|| parts.join("/"))
 }
 
-fn outside_bundle() -> io::Error {
+fn outside_bundle_error() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidInput,
         "a published template reads only the files of its bundle; use a relative path, or ${secret:NAME} for a file on the node",
@@ -89,9 +89,9 @@ impl FileSource for WorkingDirectory {
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         use io::Read;
         let mut content = Vec::new();
-        let mut limited = std::fs::File::open(path)?.take(MAX_BYTES + 1);
-        if limited.read_to_end(&mut content)? as u64 > MAX_BYTES {
-            let reason = format!("it has more than {MAX_BYTES} bytes");
+        let mut limited = std::fs::File::open(path)?.take(MAX_BUNDLE_BYTES + 1);
+        if limited.read_to_end(&mut content)? as u64 > MAX_BUNDLE_BYTES {
+            let reason = format!("it has more than {MAX_BUNDLE_BYTES} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         Ok(content)
@@ -105,7 +105,9 @@ impl PublishedDirectory {
     /// # Errors
     /// The path is absolute.
     pub fn locate(&self, path: &str) -> io::Result<PathBuf> {
-        let stored = self.0.join(stored_name(path).ok_or_else(outside_bundle)?);
+        let stored = self
+            .0
+            .join(stored_name(path).ok_or_else(outside_bundle_error)?);
         if stored.exists() || path.starts_with('/') {
             Ok(stored)
         } else {
@@ -130,7 +132,7 @@ pub struct StoredSources(pub BTreeMap<String, Vec<u8>>);
 
 impl FileSource for StoredSources {
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        let dir = stored_name(dir).ok_or_else(outside_bundle)?;
+        let dir = stored_name(dir).ok_or_else(outside_bundle_error)?;
         let split = self
             .0
             .keys()
@@ -140,7 +142,9 @@ impl FileSource for StoredSources {
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        let content = self.0.get(&stored_name(path).ok_or_else(outside_bundle)?);
+        let content = self
+            .0
+            .get(&stored_name(path).ok_or_else(outside_bundle_error)?);
         Ok(content.ok_or(io::ErrorKind::NotFound)?.clone())
     }
 }

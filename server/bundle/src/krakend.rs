@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Layout, inside};
+use crate::{TemplateLayout, bundle_relative_path};
 
 /// Appears in the output of `version` when `krakend` is a link to the node program, and not a real KrakenD.
 pub const STAND_IN_MARKER: &str = "krakend-node";
-const TIMEOUT: Duration = Duration::from_secs(20);
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// KrakenD did not render the template.
@@ -22,13 +22,13 @@ pub enum RenderError {
     NotRun(#[from] io::Error),
     /// Mostly KrakenD's own output.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 /// A template with everything that it may read. Paths are relative to one directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Template {
+pub struct SelfContainedTemplate {
     pub main: String,
     pub settings: Option<String>,
     pub partials: Option<String>,
@@ -55,7 +55,7 @@ pub fn find_krakend(preferred: Option<&Path>) -> Option<PathBuf> {
 /// See [`RenderError`].
 pub fn render_in_place(
     krakend: &Path,
-    layout: &Layout,
+    layout: &TemplateLayout,
     text: &str,
     hidden: &[&str],
 ) -> Result<String, RenderError> {
@@ -71,7 +71,7 @@ pub fn render_in_place(
     render(&mut command, &main, scratch.path())
 }
 
-impl Template {
+impl SelfContainedTemplate {
     /// Renders in a directory of its own, with no other environment than the template's. Blocks.
     ///
     /// # Errors
@@ -79,13 +79,13 @@ impl Template {
     pub fn render(&self, krakend: &Path) -> Result<String, RenderError> {
         let scratch = tempfile::tempdir()?;
         let dir = scratch.path().join("bundle");
-        let within = |path: &str| {
+        let checked_path = |path: &str| {
             let escapes = || format!("{path:?} leads out of the template's directory");
-            inside(path).ok_or_else(|| RenderError::Refused(escapes()))
+            bundle_relative_path(path).ok_or_else(|| RenderError::Rejected(escapes()))
         };
         for (name, text) in &self.files {
-            write(&dir.join(within(name)?), text)
-                .map_err(|error| RenderError::Refused(format!("cannot write {name}: {error}")))?;
+            write(&dir.join(checked_path(name)?), text)
+                .map_err(|error| RenderError::Rejected(format!("cannot write {name}: {error}")))?;
         }
         // It runs in another directory.
         let mut command = if krakend.components().count() > 1 {
@@ -94,8 +94,8 @@ impl Template {
             Command::new(krakend)
         };
         // The loader's variables are not for a template to set.
-        let is_plain = |name: &str| !name.starts_with("LD_") && !name.contains(['=', '\0']);
-        let environment = self.environment.iter().filter(|it| is_plain(it.0));
+        let is_allowed = |name: &str| !name.starts_with("LD_") && !name.contains(['=', '\0']);
+        let environment = self.environment.iter().filter(|it| is_allowed(it.0));
         command.env_clear().envs(environment).current_dir(&dir);
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         for (variable, path) in [
@@ -108,13 +108,13 @@ impl Template {
                 let path = if path == "." {
                     path.clone()
                 } else {
-                    within(path)?
+                    checked_path(path)?
                 };
                 std::fs::create_dir_all(dir.join(&path))?;
                 command.env(variable, path);
             }
         }
-        let main = Path::new(".").join(within(&self.main)?);
+        let main = Path::new(".").join(checked_path(&self.main)?);
         render(&mut command, &main, scratch.path())
     }
 }
@@ -130,7 +130,7 @@ fn render(krakend: &mut Command, main: &Path, scratch: &Path) -> Result<String, 
     krakend.env("TMPDIR", scratch).env("USAGE_DISABLE", "1");
     let output = run(krakend.args(["check", "-c"]).arg(main))?;
     // The check itself may well fail, where a reference stands for a number.
-    std::fs::read_to_string(result).map_err(|_| RenderError::Refused(output.trim().to_owned()))
+    std::fs::read_to_string(result).map_err(|_| RenderError::Rejected(output.trim().to_owned()))
 }
 
 /// Runs to the end, and returns both output streams as one text.
@@ -141,13 +141,16 @@ fn run(command: &mut Command) -> Result<String, RenderError> {
     command.stdout(log.as_file().try_clone()?);
     command.stderr(log.as_file().try_clone()?);
     let mut child = command.spawn()?;
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PROCESS_TIMEOUT;
     while child.try_wait()?.is_none() {
         if Instant::now() >= deadline {
             child.kill()?;
             child.wait()?;
-            let reason = format!("KrakenD did not finish within {} s", TIMEOUT.as_secs());
-            return Err(RenderError::Refused(reason));
+            let reason = format!(
+                "KrakenD did not finish within {} s",
+                PROCESS_TIMEOUT.as_secs()
+            );
+            return Err(RenderError::Rejected(reason));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

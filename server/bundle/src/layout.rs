@@ -1,12 +1,12 @@
 //! Which file is a template's main file, and where its settings, partials and templates are.
 
-use krakend_document::Format;
+use krakend_document::ConfigFormat;
 use serde::{Deserialize, Serialize};
 
 /// KrakenD's `-c` and `FC_*` variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Layout {
+pub struct TemplateLayout {
     pub main: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<String>,
@@ -20,29 +20,29 @@ pub struct Layout {
 }
 
 /// An environment variable, unless it is empty.
-fn variable(name: &str) -> Option<String> {
+fn non_empty_env(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-impl Layout {
+impl TemplateLayout {
     /// Whether the environment turns templates on. As in KrakenD, any value does, even `0`.
     pub fn is_enabled() -> bool {
-        variable("FC_ENABLE").is_some()
+        non_empty_env("FC_ENABLE").is_some()
     }
 
     /// The layout that the `FC_*` variables describe.
     pub fn from_environment(main: impl Into<String>) -> Self {
         Self {
             main: main.into(),
-            settings: variable("FC_SETTINGS"),
-            partials: variable("FC_PARTIALS"),
-            templates: variable("FC_TEMPLATES"),
-            output: variable("FC_OUT"),
+            settings: non_empty_env("FC_SETTINGS"),
+            partials: non_empty_env("FC_PARTIALS"),
+            templates: non_empty_env("FC_TEMPLATES"),
+            output: non_empty_env("FC_OUT"),
         }
     }
 
     /// The format of the rendered text. Without `FC_OUT` KrakenD expects JSON, which is also valid YAML.
-    pub fn format(&self) -> Format {
-        Format::of_path(self.output.as_ref().unwrap_or(&self.main))
+    pub fn format(&self) -> ConfigFormat {
+        ConfigFormat::from_path(self.output.as_ref().unwrap_or(&self.main))
     }
 }

@@ -8,11 +8,12 @@
 //! ([`NodeRendering`]).
 
 pub mod files;
-mod flexible;
+mod flexible_config;
 pub mod krakend;
 mod layout;
 mod manifest;
 mod markers;
+mod node_dependent_findings;
 mod node_rendering;
 mod paths;
 mod preview;
@@ -24,22 +25,21 @@ mod spec;
 mod template_record;
 #[cfg(test)]
 mod tests;
-mod undecided;
 
-pub use flexible::{
-    Flexible, FlexibleError, Gap, GapKind, Rendered, is_reserved_variable, is_secret_variable,
-    is_trivial_value,
+pub use flexible_config::{
+    FlexibleConfig, FlexibleConfigError, MissingInput, MissingInputKind, RenderedTemplate,
+    is_reserved_variable, is_secret_variable, is_trivial_value,
 };
-pub use krakend_template::{RenderOptions, Variable, VariableUse};
-pub use layout::Layout;
-pub use manifest::{FileRef, KEY, MAX_BYTES, Manifest};
-pub use node_rendering::{NodeRendering, hide, preview_digest};
-pub use paths::{for_each_file, inside};
-pub use preview::{Preview, PreviewError, Previewer};
+pub use krakend_template::{RenderOptions, TemplateVariable, VariableUse};
+pub use layout::TemplateLayout;
+pub use manifest::{BundleManifest, FileRef, MANIFEST_KEY, MAX_BUNDLE_BYTES};
+pub use node_dependent_findings::depends_on_node_values;
+pub use node_rendering::{NodeRendering, preview_digest, redact_secrets};
+pub use paths::{bundle_relative_path, for_each_file};
+pub use preview::{PreviewError, TemplatePreview, TemplatePreviewer};
 pub use references::{
-    Kind, Reference, escape_values, has_reference, has_secret, replace_references,
+    ReferenceKind, VariableReference, escape_values, has_reference, has_secret, replace_references,
 };
-pub use resolve::{Given, Machine, Resolved, resolve};
-pub use spec::{Answered, Spec};
+pub use resolve::{NodeEnvironment, ResolvedDocument, VariableValue, resolve};
+pub use spec::{ActualResponse, TestSpec};
 pub use template_record::TemplateRecord;
-pub use undecided::is_undecided;

@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 use crate::{NodeRendering, TemplateRecord, for_each_file};
 
 /// The document's member that holds it.
-pub const KEY: &str = "@bundle";
+pub const MANIFEST_KEY: &str = "@bundle";
 /// Of all files together.
-pub const MAX_BYTES: u64 = 16 << 20;
+pub const MAX_BUNDLE_BYTES: u64 = 16 << 20;
 const MAX_FILES: usize = 4_096;
 
 /// A file's content, by name.
@@ -24,7 +24,7 @@ pub struct FileRef {
 }
 
 impl FileRef {
-    pub fn of(content: &[u8]) -> Self {
+    pub fn from_content(content: &[u8]) -> Self {
         let digest = Sha256::digest(content);
         Self {
             sha256: digest.iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -36,7 +36,7 @@ impl FileRef {
 /// See the crate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Manifest {
+pub struct BundleManifest {
     /// What the document names, by the path that it uses.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileRef>,
@@ -54,36 +54,37 @@ pub struct Manifest {
     pub render: Option<NodeRendering>,
 }
 
-impl Manifest {
+impl BundleManifest {
     /// `None` for a plain document, and for what is no JSON object: that is for the gateway's check to say.
     ///
     /// # Errors
     /// What is wrong with the member.
-    pub fn of(document: &[u8]) -> Result<Option<Self>, String> {
+    pub fn from_document(document: &[u8]) -> Result<Option<Self>, String> {
         #[derive(Deserialize)]
-        struct Root {
+        struct DocumentRoot {
             #[serde(rename = "@bundle")]
             manifest: Option<Value>,
         }
         let text = std::str::from_utf8(document).ok();
         let root = text
-            .filter(|it| it.contains(KEY))
-            .map(serde_json::from_str::<Root>);
+            .filter(|it| it.contains(MANIFEST_KEY))
+            .map(serde_json::from_str::<DocumentRoot>);
         let member = root.and_then(|root| root.ok()?.manifest);
-        member.as_ref().map(Self::read).transpose()
+        member.as_ref().map(Self::from_member).transpose()
     }
 
     /// # Errors
     /// What is wrong with the member.
-    pub fn read(member: &Value) -> Result<Self, String> {
-        let wrong =
-            |why: String| format!("`{KEY}` is not as `config publish DIR` writes it: {why}");
-        let manifest = Self::deserialize(member).map_err(|error| wrong(error.to_string()))?;
+    pub fn from_member(member: &Value) -> Result<Self, String> {
+        let invalid = |reason: String| {
+            format!("`{MANIFEST_KEY}` is not as `config publish DIR` writes it: {reason}")
+        };
+        let manifest = Self::deserialize(member).map_err(|error| invalid(error.to_string()))?;
         let is_digest = |it: &str| {
             it.len() == 64 && it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
         };
-        if let Some((name, _)) = manifest.all().find(|(_, it)| !is_digest(&it.sha256)) {
-            return Err(wrong(format!("{name:?} has no SHA-256")));
+        if let Some((name, _)) = manifest.all_files().find(|(_, it)| !is_digest(&it.sha256)) {
+            return Err(invalid(format!("{name:?} has no SHA-256")));
         }
         manifest.check_size()?;
         Ok(manifest)
@@ -93,25 +94,25 @@ impl Manifest {
     /// It has too many files, or too many bytes.
     pub fn check_size(&self) -> Result<(), String> {
         let bytes = self
-            .all()
+            .all_files()
             .fold(0, |sum: u64, (_, it)| sum.saturating_add(it.bytes));
-        match self.all().count() {
-            files if files > MAX_FILES || bytes > MAX_BYTES => Err(format!(
-                "the bundle has {files} files with {bytes} bytes; the limits are {MAX_FILES} and {MAX_BYTES}: keep large files on the nodes"
+        match self.all_files().count() {
+            files if files > MAX_FILES || bytes > MAX_BUNDLE_BYTES => Err(format!(
+                "the bundle has {files} files with {bytes} bytes; the limits are {MAX_FILES} and {MAX_BUNDLE_BYTES}: keep large files on the nodes"
             )),
             _ => Ok(()),
         }
     }
 
     /// What a node fetches.
-    pub fn needed(&self) -> impl Iterator<Item = (&String, &FileRef)> {
+    pub fn files_for_nodes(&self) -> impl Iterator<Item = (&String, &FileRef)> {
         let is_needed = move |name: &str| self.render.is_some() || name == TemplateRecord::FILE;
         let sources = self.sources.iter().filter(move |it| is_needed(it.0));
         self.files.iter().chain(&self.specs).chain(sources)
     }
 
     /// The files that people read and review line by line: scripts, queries, specs and templates, but no keys or certificates.
-    pub fn reviewable(&self, document: &Value) -> Vec<(&String, &FileRef)> {
+    pub fn reviewable_files(&self, document: &Value) -> Vec<(&String, &FileRef)> {
         let mut scripts = Vec::new();
         for_each_file(&mut document.clone(), &mut |path, key| {
             if matches!(key, "sources" | "query_path") {
@@ -128,7 +129,7 @@ impl Manifest {
         scripts.chain(&self.specs).chain(templates).collect()
     }
 
-    pub fn all(&self) -> impl Iterator<Item = (&String, &FileRef)> {
+    pub fn all_files(&self) -> impl Iterator<Item = (&String, &FileRef)> {
         self.files.iter().chain(&self.specs).chain(&self.sources)
     }
 
@@ -145,7 +146,7 @@ impl Manifest {
         };
         // Maps of texts always serialise.
         let manifest = serde_json::to_string(self).unwrap_or_default();
-        format!("{body}{comma}\"{KEY}\": {manifest}}}\n")
+        format!("{body}{comma}\"{MANIFEST_KEY}\": {manifest}}}\n")
     }
 }
 
@@ -155,26 +156,34 @@ mod tests {
 
     #[test]
     fn a_manifest_is_found_again_and_moves_nothing_in_its_document() {
-        let manifest = Manifest {
-            files: [("a.lua".into(), FileRef::of(b""))].into(),
-            ..Manifest::default()
+        let manifest = BundleManifest {
+            files: [("a.lua".into(), FileRef::from_content(b""))].into(),
+            ..BundleManifest::default()
         };
         for document in ["{\r\n  \"version\": 3\r\n}\r\n", "{ }"] {
-            let whole = manifest.attach(document);
-            assert!(whole.starts_with(document.trim_end().trim_end_matches('}')));
-            assert_eq!(Manifest::of(whole.as_bytes()), Ok(Some(manifest.clone())));
+            let attached = manifest.attach(document);
+            assert!(attached.starts_with(document.trim_end().trim_end_matches('}')));
+            assert_eq!(
+                BundleManifest::from_document(attached.as_bytes()),
+                Ok(Some(manifest.clone()))
+            );
         }
-        assert_eq!(Manifest::default().attach("{}"), "{}");
-        assert_eq!(Manifest::of(br#"{"name": "@bundle"}"#), Ok(None));
+        assert_eq!(BundleManifest::default().attach("{}"), "{}");
+        assert_eq!(
+            BundleManifest::from_document(br#"{"name": "@bundle"}"#),
+            Ok(None)
+        );
     }
 
     #[test]
     fn a_digest_that_could_be_a_path_and_a_bundle_beyond_the_limit_are_refused() {
-        let with = |sha256: &str, bytes: u64| {
-            Manifest::read(&serde_json::json!({"files": {"a": {"sha256": sha256, "bytes": bytes}}}))
+        let parse = |sha256: &str, bytes: u64| {
+            BundleManifest::from_member(
+                &serde_json::json!({"files": {"a": {"sha256": sha256, "bytes": bytes}}}),
+            )
         };
-        assert!(with(&"0".repeat(64), MAX_BYTES).is_ok());
-        assert!(with(&"0".repeat(64), u64::MAX).is_err());
-        assert!(with(&format!("../{}", "0".repeat(61)), 1).is_err());
+        assert!(parse(&"0".repeat(64), MAX_BUNDLE_BYTES).is_ok());
+        assert!(parse(&"0".repeat(64), u64::MAX).is_err());
+        assert!(parse(&format!("../{}", "0".repeat(61)), 1).is_err());
     }
 }

@@ -4,24 +4,24 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{Reference, has_reference};
+use crate::{VariableReference, has_reference};
 
 /// Begins a marker. It differs from `${`, which the template itself may contain.
-const MARK: &str = "$@{";
+const MARKER_PREFIX: &str = "$@{";
 
-pub(crate) fn marker(reference: &Reference<'_>) -> String {
-    reference.to_string().replacen("${", MARK, 1)
+pub(crate) fn marker(reference: &VariableReference<'_>) -> String {
+    reference.to_string().replacen("${", MARKER_PREFIX, 1)
 }
 
 /// Closes the markers that a function such as `trunc` has cut off, which would otherwise swallow the text up to the next brace.
-pub(crate) fn close_cut_markers(text: &str) -> String {
-    let mut pieces = text.split(MARK);
+pub(crate) fn close_truncated_markers(text: &str) -> String {
+    let mut pieces = text.split(MARKER_PREFIX);
     let mut closed = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         let rest =
             piece.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "_-.:".contains(it));
         let has_default = piece[..piece.len() - rest.len()].contains(":-");
-        closed += MARK;
+        closed += MARKER_PREFIX;
         if has_default || rest.starts_with('}') {
             closed += piece;
         } else {
@@ -34,7 +34,9 @@ pub(crate) fn close_cut_markers(text: &str) -> String {
 
 /// Each marker in `text`, with its braces.
 pub(crate) fn distinct_markers(text: &str) -> BTreeSet<&str> {
-    let starts = text.match_indices(MARK).map(|(start, _)| &text[start..]);
+    let starts = text
+        .match_indices(MARKER_PREFIX)
+        .map(|(start, _)| &text[start..]);
     starts
         .filter_map(|rest| Some(&rest[..=rest.find('}')?]))
         .collect()
@@ -42,8 +44,10 @@ pub(crate) fn distinct_markers(text: &str) -> BTreeSet<&str> {
 
 /// The reference for a marker inside a string.
 pub(crate) fn text_reference(marker: &str) -> String {
-    let inner = marker.trim_start_matches(MARK).trim_end_matches('}');
-    format!("${{{}}}", repaired(inner))
+    let inner = marker
+        .trim_start_matches(MARKER_PREFIX)
+        .trim_end_matches('}');
+    format!("${{{}}}", repair_reference(inner))
 }
 
 /// The reference for a marker that is a whole value, such as `true`, whatever its variable is called.
@@ -54,35 +58,35 @@ pub(crate) fn json_reference(marker: &str) -> String {
 
 /// Whether a marker follows a `$`, which would escape its reference.
 pub(crate) fn has_dollar_before_marker(text: &str) -> bool {
-    text.contains(&format!("${MARK}"))
+    text.contains(&format!("${MARKER_PREFIX}"))
 }
 
 /// A rendered text whose markers have become references.
-pub(crate) struct Unmarked {
+pub(crate) struct TextWithReferences {
     pub text: String,
     pub has_references: bool,
 }
 
 /// Turns the markers in JSON text into references. With `keeps_own`, a `${` that the template wrote is a reference, too;
 /// otherwise it is escaped.
-pub(crate) fn unmark_json(rendered: &str, keeps_own: bool) -> Unmarked {
-    if !rendered.contains(MARK) {
-        return Unmarked {
+pub(crate) fn unmark_json(rendered: &str, keeps_own_references: bool) -> TextWithReferences {
+    if !rendered.contains(MARKER_PREFIX) {
+        return TextWithReferences {
             text: rendered.into(),
-            has_references: keeps_own,
+            has_references: keeps_own_references,
         };
     }
-    let escaped = if keeps_own {
+    let escaped = if keeps_own_references {
         rendered.into()
     } else {
         rendered.replace("${", "$${")
     };
     let (mut text, mut rest) = (String::new(), escaped.as_str());
     let (mut is_quoted, mut is_escaped) = (false, false);
-    while let Some((before, after)) = rest.split_once(MARK) {
-        for sign in before.chars() {
-            is_quoted ^= sign == '"' && !is_escaped;
-            is_escaped = sign == '\\' && !is_escaped;
+    while let Some((before, after)) = rest.split_once(MARKER_PREFIX) {
+        for character in before.chars() {
+            is_quoted ^= character == '"' && !is_escaped;
+            is_escaped = character == '\\' && !is_escaped;
         }
         let (inner, after) = after.split_once('}').unwrap_or((after, ""));
         text += before;
@@ -93,14 +97,14 @@ pub(crate) fn unmark_json(rendered: &str, keeps_own: bool) -> Unmarked {
         };
         rest = after;
     }
-    Unmarked {
+    TextWithReferences {
         text: text + rest,
         has_references: true,
     }
 }
 
 /// What is left of a marker after functions such as `upper` or `replace`, as a valid reference.
-fn repaired(inner: &str) -> String {
+fn repair_reference(inner: &str) -> String {
     let inner = match inner.split_once(':') {
         Some((kind, name)) if kind.eq_ignore_ascii_case("secret") => format!("secret:{name}"),
         _ => inner.to_owned(),
@@ -114,7 +118,7 @@ fn repaired(inner: &str) -> String {
 
 /// Turns the markers in a message or a file name into references.
 pub(crate) fn unmark_text(rendered: &str) -> String {
-    rendered.replace(MARK, "${")
+    rendered.replace(MARKER_PREFIX, "${")
 }
 
 /// Whether filling in the references gives what the template would render. Keys are never filled in, and an unquoted variable in a

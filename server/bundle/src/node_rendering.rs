@@ -2,24 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use krakend_template::{RenderOptions, Variable};
+use krakend_template::{RenderOptions, TemplateVariable};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::files::{FileSource, StoredSources};
-use crate::references::{escape_values, is_name};
-use crate::resolve::{MAX_TOLD, resolve_value};
+use crate::references::{escape_values, is_valid_name};
+use crate::resolve::{MAX_REPORTED_PROBLEMS, resolve_value};
 use crate::template_record::require_protections;
 use crate::{
-    FileRef, Flexible, KEY, Kind, Layout, Machine, Manifest, Reference, Resolved,
-    is_secret_variable,
+    BundleManifest, FileRef, FlexibleConfig, MANIFEST_KEY, NodeEnvironment, ReferenceKind,
+    ResolvedDocument, TemplateLayout, VariableReference, is_secret_variable,
 };
 
 /// The part of a manifest that tells nodes to render the bundle's sources. Nodes of release 0.1 reject a manifest that has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeRendering {
-    pub layout: Layout,
+    pub layout: TemplateLayout,
     /// Variables that must be set if the rendering reads them. Any other renders as empty text, as in KrakenD.
     pub required: BTreeSet<String>,
     /// Whether a `${NAME}` in the rendered text is filled in.
@@ -34,10 +34,10 @@ pub struct NodeRendering {
 pub fn preview_digest(document: &Value) -> String {
     let mut preview = document.clone();
     if let Some(members) = preview.as_object_mut() {
-        members.shift_remove(KEY);
+        members.shift_remove(MANIFEST_KEY);
     }
     preview.sort_all_objects();
-    FileRef::of(preview.to_string().as_bytes()).sha256
+    FileRef::from_content(preview.to_string().as_bytes()).sha256
 }
 
 impl NodeRendering {
@@ -48,50 +48,58 @@ impl NodeRendering {
     pub fn render(
         &self,
         preview: &[u8],
-        manifest: &Manifest,
+        manifest: &BundleManifest,
         sources: &StoredSources,
-        machine: &dyn Machine,
-    ) -> Result<Resolved, String> {
+        node: &dyn NodeEnvironment,
+    ) -> Result<ResolvedDocument, String> {
         let main = sources.read_text(&self.layout.main);
         let main = main.map_err(|error| format!("cannot read {}: {error}", self.layout.main))?;
-        let flexible = Flexible::load(&self.layout, &main, sources).map_err(|it| it.to_string())?;
+        let flexible =
+            FlexibleConfig::load(&self.layout, &main, sources).map_err(|it| it.to_string())?;
         let mut problems = BTreeSet::new();
         let mut values = BTreeSet::new();
         let mut variables = |name: &str| {
             let variable = self
-                .variable(name, manifest, machine)
+                .variable(name, manifest, node)
                 .unwrap_or_else(|problem| {
                     problems.insert(problem);
-                    Variable::Plain(String::new())
+                    TemplateVariable::Plain(String::new())
                 });
-            if let Variable::Plain(value) | Variable::Secret(value) = &variable {
+            if let TemplateVariable::Plain(value) | TemplateVariable::Secret(value) = &variable {
                 values.insert(value.clone());
             }
             variable
         };
         let rendered = flexible.render(sources, &mut variables, &RenderOptions::default());
         // A missing variable explains whatever else went wrong.
-        refuse(problems.into_iter().collect())?;
+        reject_if_any(problems.into_iter().collect())?;
         let rendered = rendered.map_err(|error| error.to_string())?;
         let references = rendered.secrets.iter();
         let references =
             references.map(|(value, name)| (value.clone(), format!("${{secret:{name}}}")));
         let secrets: BTreeMap<String, String> = references.collect();
-        let hide = |text: String| hide(text, &secrets);
+        let redact = |text: String| redact_secrets(text, &secrets);
         if !self.allows_gaps {
-            refuse(rendered.gaps.iter().map(ToString::to_string).collect()).map_err(hide)?;
+            reject_if_any(
+                rendered
+                    .missing_inputs
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect(),
+            )
+            .map_err(redact)?;
         }
         let mut document = self
             .layout
             .format()
             .parse(&rendered.text)
             .map_err(|error| {
-                hide(format!(
+                redact(format!(
                     "with this node's variables, the rendered template is {error}"
                 ))
             })?;
         let preview = serde_json::from_slice(preview).map_err(|error| error.to_string())?;
-        require_protections(&preview, &document).map_err(hide)?;
+        require_protections(&preview, &document).map_err(redact)?;
         let mut manifest = manifest.clone();
         manifest.variables.take_if(|_| !self.fills_references);
         if manifest.variables.is_some() {
@@ -101,7 +109,7 @@ impl NodeRendering {
                 values.iter().chain(derived).map(String::as_str),
             );
         }
-        let mut resolved = resolve_value(document, &manifest, machine).map_err(hide)?;
+        let mut resolved = resolve_value(document, &manifest, node).map_err(redact)?;
         resolved.secrets.extend(secrets);
         Ok(resolved)
     }
@@ -109,38 +117,42 @@ impl NodeRendering {
     fn variable(
         &self,
         name: &str,
-        manifest: &Manifest,
-        machine: &dyn Machine,
-    ) -> Result<Variable, String> {
-        let reference = Reference {
-            kind: Kind::Text,
+        manifest: &BundleManifest,
+        node: &dyn NodeEnvironment,
+    ) -> Result<TemplateVariable, String> {
+        let reference = VariableReference {
+            kind: ReferenceKind::Text,
             name,
             default: None,
         };
         // A computed name could otherwise lead out of the node's directory of secrets.
-        let own = is_name(name).then(|| machine.value(&reference)).transpose();
-        let own = own.map_err(|reason| format!("cannot read {name}: {reason}"))?;
+        let node_value = is_valid_name(name)
+            .then(|| node.value(&reference))
+            .transpose();
+        let node_value = node_value.map_err(|reason| format!("cannot read {name}: {reason}"))?;
         let default = manifest.variables.as_ref().and_then(|it| it.get(name));
-        let is_empty = machine.environment(name).is_some_and(|it| it.is_empty());
+        let is_empty = node.environment(name).is_some_and(|it| it.is_empty());
         let is_required = self.required.contains(name);
-        match (own.flatten(), default) {
-            (Some(given), _) if given.is_secret => Ok(Variable::Secret(given.value)),
-            (Some(given), _) => Ok(Variable::Plain(given.value)),
+        match (node_value.flatten(), default) {
+            (Some(variable), _) if variable.is_secret => {
+                Ok(TemplateVariable::Secret(variable.value))
+            }
+            (Some(variable), _) => Ok(TemplateVariable::Plain(variable.value)),
             // An empty secret is more likely a failed lookup than a choice.
             (None, _) if is_empty && !(is_required && is_secret_variable(name)) => {
-                Ok(Variable::Plain(String::new()))
+                Ok(TemplateVariable::Plain(String::new()))
             }
-            (None, Some(default)) => Ok(Variable::Plain(default.clone())),
+            (None, Some(default)) => Ok(TemplateVariable::Plain(default.clone())),
             (None, None) if is_required => Err(format!(
                 "the variable {name} is not set: add it to the node's environment, `variables` or `secrets_dir`, or, if it may be empty, publish with --var {name}="
             )),
-            (None, None) => Ok(Variable::Plain(String::new())),
+            (None, None) => Ok(TemplateVariable::Plain(String::new())),
         }
     }
 }
 
-pub(crate) fn refuse(mut reasons: Vec<String>) -> Result<(), String> {
-    reasons.truncate(MAX_TOLD);
+pub(crate) fn reject_if_any(mut reasons: Vec<String>) -> Result<(), String> {
+    reasons.truncate(MAX_REPORTED_PROBLEMS);
     if reasons.is_empty() {
         Ok(())
     } else {
@@ -149,10 +161,10 @@ pub(crate) fn refuse(mut reasons: Vec<String>) -> Result<(), String> {
 }
 
 /// Replaces each secret with its stand-in, longest first, because one may contain another.
-pub fn hide(text: String, secrets: &BTreeMap<String, String>) -> String {
+pub fn redact_secrets(text: String, secrets: &BTreeMap<String, String>) -> String {
     let mut secrets: Vec<_> = secrets.iter().collect();
     secrets.sort_by_key(|(secret, _)| std::cmp::Reverse(secret.len()));
     let replace =
-        |text: String, (secret, stand_in): (&String, &String)| text.replace(secret, stand_in);
+        |text: String, (secret, replacement): (&String, &String)| text.replace(secret, replacement);
     secrets.into_iter().fold(text, replace)
 }

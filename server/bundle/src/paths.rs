@@ -3,25 +3,25 @@
 use serde_json::Value;
 
 /// A part of a section's name, under its short and its old one; and the keys in it, at any depth, that name files.
-const FILES: [(&str, &[&str]); 7] = [
-    ("tls", TLS),
-    ("backend/http/client", TLS),
-    ("auth/validator", KEYS),
-    ("auth/signer", KEYS),
-    ("krakend-jose/", KEYS),
+const FILE_KEYS_BY_SECTION: [(&str, &[&str]); 7] = [
+    ("tls", TLS_FILE_KEYS),
+    ("backend/http/client", TLS_FILE_KEYS),
+    ("auth/validator", JWK_FILE_KEYS),
+    ("auth/signer", JWK_FILE_KEYS),
+    ("krakend-jose/", JWK_FILE_KEYS),
     ("lua", &["sources"]),
     ("graphql", &["query_path"]),
 ];
-const TLS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
-const KEYS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
+const TLS_FILE_KEYS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
+const JWK_FILE_KEYS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
 /// Where KrakenD's images have the directory with the configuration.
-pub(crate) const MOUNTED_AT: &str = "/etc/krakend/";
+pub(crate) const IMAGE_CONFIG_DIR: &str = "/etc/krakend/";
 
 /// Gets a path, which it may change, and the key that names it.
-type Visit<'v> = &'v mut dyn FnMut(&mut String, &str);
+type PathVisitor<'v> = &'v mut dyn FnMut(&mut String, &str);
 
 /// Visits every path. The checksums of Lua scripts are listed by path, and follow a change.
-pub fn for_each_file(level: &mut Value, visit: Visit<'_>) {
+pub fn for_each_file(level: &mut Value, visit: PathVisitor<'_>) {
     match level {
         Value::Array(levels) => levels.iter_mut().for_each(|it| for_each_file(it, visit)),
         Value::Object(members) => {
@@ -29,10 +29,10 @@ pub fn for_each_file(level: &mut Value, visit: Visit<'_>) {
             for (key, member) in members {
                 match key.to_ascii_lowercase().as_str() {
                     "endpoints" | "async_agent" | "backend" => for_each_file(member, visit),
-                    name @ ("tls" | "client_tls") => in_section(name, member, visit),
+                    name @ ("tls" | "client_tls") => visit_section(name, member, visit),
                     "extra_config" => {
                         let sections = member.as_object_mut().into_iter().flatten();
-                        sections.for_each(|(name, it)| in_section(name, it, visit));
+                        sections.for_each(|(name, it)| visit_section(name, it, visit));
                     }
                     _ => {}
                 }
@@ -42,36 +42,40 @@ pub fn for_each_file(level: &mut Value, visit: Visit<'_>) {
     }
 }
 
-fn in_section(name: &str, section: &mut Value, visit: Visit<'_>) {
-    let keys = FILES.iter().find(|(part, _)| name.contains(part));
+fn visit_section(name: &str, section: &mut Value, visit: PathVisitor<'_>) {
+    let keys = FILE_KEYS_BY_SECTION
+        .iter()
+        .find(|(part, _)| name.contains(part));
     let Some((_, keys)) = keys.filter(|_| section["disabled"] != true) else {
         return;
     };
     let mut moved = Vec::new();
-    below(section, "", keys, &mut |path, key| {
-        let before = path.clone();
+    visit_nested(section, "", keys, &mut |path, key| {
+        let old_path = path.clone();
         visit(path, key);
-        moved.push((before, path.clone()));
+        moved.push((old_path, path.clone()));
     });
     if let Some(sums) = section.get_mut("md5").and_then(Value::as_object_mut) {
-        for (before, path) in moved {
-            if let Some(sum) = sums.shift_remove(&before) {
+        for (old_path, path) in moved {
+            if let Some(sum) = sums.shift_remove(&old_path) {
                 sums.insert(path, sum);
             }
         }
     }
 }
 
-fn below(value: &mut Value, key: &str, keys: &[&str], visit: Visit<'_>) {
+fn visit_nested(value: &mut Value, key: &str, keys: &[&str], visit: PathVisitor<'_>) {
     match value {
         // What a template makes of a name is known to KrakenD alone.
         Value::String(path) if keys.contains(&key) && !path.is_empty() && !path.contains("{{") => {
             visit(path, key);
         }
-        Value::Array(items) => items.iter_mut().for_each(|it| below(it, key, keys, visit)),
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|it| visit_nested(it, key, keys, visit)),
         Value::Object(members) => {
             for (key, member) in members {
-                below(member, &key.to_ascii_lowercase(), keys, visit);
+                visit_nested(member, &key.to_ascii_lowercase(), keys, visit);
             }
         }
         _ => {}
@@ -79,12 +83,12 @@ fn below(value: &mut Value, key: &str, keys: &[&str], visit: Visit<'_>) {
 }
 
 /// The path within a bundle's directory; `None` where it leads out of it.
-pub fn inside(path: &str) -> Option<String> {
-    let path = path.strip_prefix(MOUNTED_AT).unwrap_or(path);
+pub fn bundle_relative_path(path: &str) -> Option<String> {
+    let path = path.strip_prefix(IMAGE_CONFIG_DIR).unwrap_or(path);
     let parts = path.split('/').filter(|it| !matches!(*it, "" | "."));
     let parts: Vec<_> = parts.collect();
-    let stays = !path.starts_with('/') && !parts.is_empty() && !parts.contains(&"..");
-    (stays && !path.contains('\0')).then(|| parts.join("/"))
+    let is_inside = !path.starts_with('/') && !parts.is_empty() && !parts.contains(&"..");
+    (is_inside && !path.contains('\0')).then(|| parts.join("/"))
 }
 
 #[cfg(test)]
@@ -127,7 +131,7 @@ mod tests {
     #[test]
     fn a_path_is_inside_when_it_is_relative_or_where_images_mount_the_directory() {
         for path in ["lua/a.lua", "./lua//a.lua", "/etc/krakend/lua/a.lua"] {
-            assert_eq!(inside(path).as_deref(), Some("lua/a.lua"));
+            assert_eq!(bundle_relative_path(path).as_deref(), Some("lua/a.lua"));
         }
         for path in [
             "/etc/ssl/a.pem",
@@ -136,7 +140,7 @@ mod tests {
             "/etc/krakend//etc/passwd",
             ".",
         ] {
-            assert_eq!(inside(path), None, "{path}");
+            assert_eq!(bundle_relative_path(path), None, "{path}");
         }
     }
 }

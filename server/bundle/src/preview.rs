@@ -6,29 +6,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use krakend_document::{Format, FormatError};
+use krakend_document::{ConfigFormat, FormatError};
 use krakend_redact::without_secrets;
-use krakend_template::{RenderOptions, Variable, VariableUse, VariableUses};
+use krakend_template::{RenderOptions, TemplateVariable, VariableUse, VariableUses};
 
 use crate::files::FileSource;
-use crate::flexible::{
-    Flexible, FlexibleError, Gap, GapKind, is_reserved_variable, is_secret_value,
-    is_secret_variable, is_trivial_value,
+use crate::flexible_config::{
+    FlexibleConfig, FlexibleConfigError, MissingInput, MissingInputKind, is_reserved_variable,
+    is_secret_value, is_secret_variable, is_trivial_value,
 };
 use crate::markers::{
-    close_cut_markers, has_dollar_before_marker, marker, references_suffice, text_reference,
+    close_truncated_markers, has_dollar_before_marker, marker, references_suffice, text_reference,
     unmark_json, unmark_text,
 };
-use crate::preview_document::MarkedText;
-use crate::references::{Part, is_name, parts};
-use crate::required_variables::{Assignment, Probe};
-use crate::{Kind, Reference};
+use crate::preview_document::TextWithMarkers;
+use crate::references::{TextSegment, is_valid_name, parse_segments};
+use crate::required_variables::{RequiredVariableProbe, VariableAssignment};
+use crate::{ReferenceKind, VariableReference};
 
 /// A template cannot be published.
 #[derive(Debug, thiserror::Error)]
 pub enum PreviewError {
     #[error(transparent)]
-    Render(#[from] FlexibleError),
+    Render(#[from] FlexibleConfigError),
     #[error(
         "--var {0} would put a secret into the version: set {0} on the nodes, in `secrets_dir` or the environment; if the preview needs a value, make one up and pass --example {0}=VALUE"
     )]
@@ -44,11 +44,11 @@ pub enum PreviewError {
 
 /// The result of rendering for publication.
 #[derive(Debug, Default)]
-pub struct Preview {
+pub struct TemplatePreview {
     /// JSON, unless the template itself is broken; the gateway's check then names the line.
     pub document: String,
     pub has_references: bool,
-    pub gaps: Vec<Gap>,
+    pub missing_inputs: Vec<MissingInput>,
     /// The texts of the included files, by path.
     pub includes: BTreeMap<String, String>,
     /// The variables that are left to the nodes.
@@ -59,7 +59,7 @@ pub struct Preview {
 
 /// How the variables that the publisher does not know are rendered, from the most to the least informative way.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Unknown {
+enum UnknownVariableMode {
     /// Printed as a placeholder, and false in conditions, like an unset variable.
     UnsetPlaceholder,
     /// Printed as a placeholder, and true in conditions; for templates that `fail` without the variable.
@@ -69,8 +69,8 @@ enum Unknown {
 }
 
 /// A template and the values that its publisher knows.
-pub struct Previewer<'p> {
-    flexible: &'p Flexible,
+pub struct TemplatePreviewer<'p> {
+    flexible: &'p FlexibleConfig,
     files: &'p dyn FileSource,
     uses: VariableUses,
     known: BTreeMap<String, String>,
@@ -79,14 +79,14 @@ pub struct Previewer<'p> {
     keeps_own_references: bool,
 }
 
-impl<'p> Previewer<'p> {
+impl<'p> TemplatePreviewer<'p> {
     /// `values` are those of `--var`. A variable that the template computes with is also taken from `environment`, unless it may be
     /// a secret. With `keeps_own_references`, a `${NAME}` in the template's text is a reference.
     ///
     /// # Errors
     /// `values` has a secret.
     pub fn new(
-        flexible: &'p Flexible,
+        flexible: &'p FlexibleConfig,
         files: &'p dyn FileSource,
         values: &BTreeMap<String, String>,
         environment: &dyn Fn(&str) -> Option<String>,
@@ -133,58 +133,68 @@ impl<'p> Previewer<'p> {
     }
 
     /// The variables that the template does more with than print.
-    pub fn computed(&self) -> Vec<&str> {
+    pub fn computed_variables(&self) -> Vec<&str> {
         let named = self.uses.named.iter();
-        let computed =
-            named.filter(|(name, used)| **used == VariableUse::Computed || !is_name(name));
-        computed.map(|(name, _)| name.as_str()).collect()
+        let computed_variables =
+            named.filter(|(name, used)| **used == VariableUse::Computed || !is_valid_name(name));
+        computed_variables.map(|(name, _)| name.as_str()).collect()
     }
 
     /// See [`TemplateRecord::unquoted_variables`](crate::TemplateRecord::unquoted_variables).
-    pub fn unquoted(&self) -> BTreeSet<String> {
+    pub fn unquoted_variables(&self) -> BTreeSet<String> {
         &self.uses.unquoted - &self.uses.quoted
     }
 
     /// Whether references give exactly what each node would render. They cannot if the template computes with a variable, or
     /// prints one both with and without `quote`, which differ for a value with a backslash.
     pub fn references_are_exact(&self) -> bool {
-        self.computed().is_empty() && self.uses.quoted.is_disjoint(&self.uses.unquoted)
+        self.computed_variables().is_empty() && self.uses.quoted.is_disjoint(&self.uses.unquoted)
     }
 
     /// Whether the publisher knows every variable that cannot become a reference.
     pub fn knows_all_computed(&self) -> bool {
         let is_known = |name: &&str| self.known.contains_key(*name);
-        !self.uses.has_computed_names && self.computed().iter().all(is_known)
+        !self.uses.has_computed_names && self.computed_variables().iter().all(is_known)
     }
 
     /// The environment for [`Previewer::with_references`], for a real KrakenD to render with.
     pub fn environment(&self) -> BTreeMap<String, String> {
-        let value = |name: &String| match self.variable(name, Unknown::EmptyWhenComputed) {
-            Variable::Plain(text) | Variable::Secret(text) | Variable::Placeholder(text) => text,
-        };
+        let value =
+            |name: &String| match self.variable(name, UnknownVariableMode::EmptyWhenComputed) {
+                TemplateVariable::Plain(text)
+                | TemplateVariable::Secret(text)
+                | TemplateVariable::Placeholder(text) => text,
+            };
         let names = self.uses.named.keys();
         names.map(|name| (name.clone(), value(name))).collect()
     }
 
     /// The settings and includes that a real KrakenD would silently miss. It reports none itself, so the built-in renderer looks
     /// for them, without the functions that it lacks.
-    pub fn missing_inputs(&self) -> Vec<Gap> {
-        let mut variables = |name: &str| self.variable(name, Unknown::EmptyWhenComputed);
-        let mut gaps = self.flexible.missing_settings();
+    pub fn missing_inputs(&self) -> Vec<MissingInput> {
+        let mut variables =
+            |name: &str| self.variable(name, UnknownVariableMode::EmptyWhenComputed);
+        let mut missing_inputs = self.flexible.missing_settings();
         let rendered =
             skipping_options().map(|it| self.flexible.render(self.files, &mut variables, &it));
-        for gap in rendered.into_iter().flatten().flat_map(|it| it.gaps) {
-            if gap.kind != GapKind::Value && gaps.iter().all(|it| it.kind != gap.kind) {
-                gaps.push(gap);
+        for missing in rendered
+            .into_iter()
+            .flatten()
+            .flat_map(|it| it.missing_inputs)
+        {
+            if missing.kind != MissingInputKind::Value
+                && missing_inputs.iter().all(|it| it.kind != missing.kind)
+            {
+                missing_inputs.push(missing);
             }
         }
-        gaps
+        missing_inputs
     }
 
     /// The paths that a node or a real KrakenD may include. A `*` stands for a variable's value.
     pub fn possible_includes(&self) -> BTreeSet<String> {
-        let mut known = |name: &str| self.variable(name, Unknown::EmptyWhenComputed);
-        let mut any = |_: &str| Variable::Plain("*".to_owned());
+        let mut known = |name: &str| self.variable(name, UnknownVariableMode::EmptyWhenComputed);
+        let mut any = |_: &str| TemplateVariable::Plain("*".to_owned());
         let mut paths = BTreeSet::new();
         for options in skipping_options() {
             paths.extend(
@@ -203,12 +213,13 @@ impl<'p> Previewer<'p> {
     ///
     /// # Errors
     /// The template cannot be rendered.
-    pub fn with_references(&self) -> Result<Option<Preview>, PreviewError> {
-        let mut variables = |name: &str| self.variable(name, Unknown::EmptyWhenComputed);
+    pub fn with_references(&self) -> Result<Option<TemplatePreview>, PreviewError> {
+        let mut variables =
+            |name: &str| self.variable(name, UnknownVariableMode::EmptyWhenComputed);
         let options = RenderOptions::default();
         let rendered = self.flexible.render(self.files, &mut variables, &options)?;
-        Ok(self.finish(&rendered.text)?.map(|preview| Preview {
-            gaps: rendered.gaps,
+        Ok(self.finish(&rendered.text)?.map(|preview| TemplatePreview {
+            missing_inputs: rendered.missing_inputs,
             includes: rendered.includes,
             ..preview
         }))
@@ -218,10 +229,10 @@ impl<'p> Previewer<'p> {
     ///
     /// # Errors
     /// The text is not valid YAML or TOML.
-    pub fn finish(&self, text: &str) -> Result<Option<Preview>, PreviewError> {
+    pub fn finish(&self, text: &str) -> Result<Option<TemplatePreview>, PreviewError> {
         let has_markers = unmark_text(text) != text;
         let format = self.flexible.layout().format();
-        if has_markers && (format != Format::Json || has_dollar_before_marker(text)) {
+        if has_markers && (format != ConfigFormat::Json || has_dollar_before_marker(text)) {
             return Ok(None);
         }
         let unmarked = unmark_json(&format.to_json(text.to_owned())?, self.keeps_own_references);
@@ -229,46 +240,47 @@ impl<'p> Previewer<'p> {
         if has_markers && !parsed.is_ok_and(|document| references_suffice(&document)) {
             return Ok(None);
         }
-        let computed = self.computed();
+        let computed = self.computed_variables();
         let names = self.uses.named.keys();
         let deferred = names.filter(|name| !computed.contains(&name.as_str()));
-        Ok(Some(Preview {
+        Ok(Some(TemplatePreview {
             document: unmarked.text,
             has_references: unmarked.has_references,
             deferred: deferred.cloned().collect(),
-            ..Preview::default()
+            ..TemplatePreview::default()
         }))
     }
 
     /// The document with placeholders for the variables that the publisher knows, too. It shows which files they select.
     pub fn without_values(&self) -> Option<String> {
-        let blind = Self {
+        let previewer = Self {
             uses: self.uses.clone(),
             known: BTreeMap::new(),
             examples: self.examples.clone(),
             ..*self
         };
-        let mut variables = |name: &str| blind.variable(name, Unknown::SetPlaceholder);
+        let mut variables =
+            |name: &str| previewer.variable(name, UnknownVariableMode::SetPlaceholder);
         let rendered = self
             .flexible
             .render(self.files, &mut variables, &RenderOptions::default());
-        blind.document(&rendered.ok()?.text).ok()
+        previewer.document(&rendered.ok()?.text).ok()
     }
 
     /// Renders the preview of a template that each node renders itself.
     ///
     /// # Errors
     /// No way to render the unknown variables gives a JSON object.
-    pub fn for_nodes(&self) -> Result<Preview, PreviewError> {
+    pub fn for_nodes(&self) -> Result<TemplatePreview, PreviewError> {
         let mut unknown = BTreeSet::new();
         let mut first = None;
-        for way in [
-            Unknown::UnsetPlaceholder,
-            Unknown::SetPlaceholder,
-            Unknown::EmptyWhenComputed,
+        for mode in [
+            UnknownVariableMode::UnsetPlaceholder,
+            UnknownVariableMode::SetPlaceholder,
+            UnknownVariableMode::EmptyWhenComputed,
         ] {
-            match self.attempt(way, &mut unknown) {
-                Ok(preview) if preview.gaps.is_empty() => return Ok(preview),
+            match self.try_render(mode, &mut unknown) {
+                Ok(preview) if preview.missing_inputs.is_empty() => return Ok(preview),
                 Ok(preview) if !matches!(first, Some(Ok(_))) => first = Some(Ok(preview)),
                 Ok(_) => {}
                 // A limit or an unsupported function would end every attempt alike.
@@ -283,39 +295,41 @@ impl<'p> Previewer<'p> {
                 reason: error.to_string(),
                 unknown: unknown.into_iter().collect(),
             }),
-            first => first.unwrap_or_else(|| Ok(Preview::default())),
+            first => first.unwrap_or_else(|| Ok(TemplatePreview::default())),
         }
     }
 
-    fn attempt(
+    fn try_render(
         &self,
-        way: Unknown,
+        mode: UnknownVariableMode,
         unknown: &mut BTreeSet<String>,
-    ) -> Result<Preview, PreviewError> {
+    ) -> Result<TemplatePreview, PreviewError> {
         let mut read: BTreeSet<String> = self.uses.named.keys().cloned().collect();
         let mut variables = |name: &str| {
             read.insert(name.to_owned());
             if !self.known.contains_key(name) {
                 unknown.insert(name.to_owned());
             }
-            self.variable(name, way)
+            self.variable(name, mode)
         };
         let options = RenderOptions {
-            placeholders_are_empty: way == Unknown::UnsetPlaceholder,
+            placeholders_are_empty: mode == UnknownVariableMode::UnsetPlaceholder,
             ..RenderOptions::default()
         };
         let rendered = self.flexible.render(self.files, &mut variables, &options)?;
         let document = self.document(&rendered.text)?;
         // A variable whose value would end up in the document must not silently be empty there.
         let is_required = |name: &&String| {
-            let shows = |kind| {
+            let has_marker = |kind| {
                 rendered
                     .text
                     .contains(&marker(&reference(name, kind, None)))
             };
             self.uses.named.get(*name) == Some(&VariableUse::Printed { default: None })
                 || self.examples.contains_key(*name)
-                || [Kind::Text, Kind::Secret].into_iter().any(shows)
+                || [ReferenceKind::Text, ReferenceKind::Secret]
+                    .into_iter()
+                    .any(has_marker)
         };
         let mut required: BTreeSet<String> = read.iter().filter(is_required).cloned().collect();
         let is_unknown = |name: &&String| {
@@ -323,43 +337,47 @@ impl<'p> Previewer<'p> {
                 self.uses.named.get(*name),
                 Some(VariableUse::Printed { .. })
             );
-            is_name(name) && !is_printed && !self.known.contains_key(*name)
+            is_valid_name(name) && !is_printed && !self.known.contains_key(*name)
         };
         let candidates = read.difference(&required).filter(is_unknown);
         let candidates: Vec<&str> = candidates.map(String::as_str).collect();
         if !candidates.is_empty() {
-            let probe = Probe {
+            let probe = RequiredVariableProbe {
                 flexible: self.flexible,
                 text: &rendered.text,
-                document: &Format::Json.parse(&document)?,
-                shows_defaults: way == Unknown::UnsetPlaceholder,
-                render: &|changed| self.render_with(way, &options, changed),
-                parse: &|text| Format::Json.parse(&self.document(text).ok()?).ok(),
+                document: &ConfigFormat::Json.parse(&document)?,
+                shows_defaults: mode == UnknownVariableMode::UnsetPlaceholder,
+                render: &|changed| self.render_with(mode, &options, changed),
+                parse: &|text| ConfigFormat::Json.parse(&self.document(text).ok()?).ok(),
             };
             let found = probe.required(&candidates);
             required.extend(found);
         }
-        Ok(Preview {
+        Ok(TemplatePreview {
             required_on_nodes: Some(required),
             deferred: read.into_iter().collect(),
             document,
             has_references: true,
-            gaps: rendered.gaps.into_iter().map(unmark_gap).collect(),
+            missing_inputs: rendered
+                .missing_inputs
+                .into_iter()
+                .map(unmark_missing_input)
+                .collect(),
             includes: rendered.includes,
         })
     }
 
     /// The preview's document for a text that was rendered with markers.
     fn document(&self, text: &str) -> Result<String, FormatError> {
-        let value_of = |marker: &str| match parts(&text_reference(marker)).as_slice() {
-            [Part::Reference(it)] => {
+        let value_of = |marker: &str| match parse_segments(&text_reference(marker)).as_slice() {
+            [TextSegment::VariableReference(it)] => {
                 let known = self.known.get(it.name).map(String::as_str);
                 known.or(it.default).unwrap_or_default().to_owned()
             }
             _ => String::new(),
         };
-        let marked = MarkedText {
-            text: &close_cut_markers(text),
+        let marked = TextWithMarkers {
+            text: &close_truncated_markers(text),
             format: self.flexible.layout().format(),
             keeps_own_references: self.keeps_own_references,
             value_of: &value_of,
@@ -370,50 +388,62 @@ impl<'p> Previewer<'p> {
     /// The preview's text with the `changed` values.
     fn render_with(
         &self,
-        way: Unknown,
+        mode: UnknownVariableMode,
         options: &RenderOptions,
-        changed: &Assignment<'_>,
+        changed: &VariableAssignment<'_>,
     ) -> Option<String> {
         let mut variables = |name: &str| match changed.get(name) {
-            Some(value) => Variable::Plain((*value).to_owned()),
-            None => self.variable(name, way),
+            Some(value) => TemplateVariable::Plain((*value).to_owned()),
+            None => self.variable(name, mode),
         };
         let rendered = self.flexible.render(self.files, &mut variables, options);
         rendered.ok().map(|it| it.text)
     }
 
-    fn variable(&self, name: &str, way: Unknown) -> Variable {
+    fn variable(&self, name: &str, mode: UnknownVariableMode) -> TemplateVariable {
         let known = self.known.get(name);
         let marker_with = |default: Option<&str>| {
             let is_secret = is_secret_variable(name) && default.is_none() && known.is_none();
-            let kind = if is_secret { Kind::Secret } else { Kind::Text };
+            let kind = if is_secret {
+                ReferenceKind::Secret
+            } else {
+                ReferenceKind::Text
+            };
             marker(&reference(name, kind, default))
         };
         match (self.uses.named.get(name), known) {
-            (Some(VariableUse::Printed { default }), _) if is_name(name) => {
-                Variable::Plain(marker_with(default.as_deref()))
+            (Some(VariableUse::Printed { default }), _) if is_valid_name(name) => {
+                TemplateVariable::Plain(marker_with(default.as_deref()))
             }
-            (_, Some(value)) => Variable::Plain(value.clone()),
-            _ if self.examples.contains_key(name) => Variable::Plain(self.examples[name].clone()),
-            _ if matches!(way, Unknown::UnsetPlaceholder | Unknown::SetPlaceholder)
-                && is_name(name) =>
+            (_, Some(value)) => TemplateVariable::Plain(value.clone()),
+            _ if self.examples.contains_key(name) => {
+                TemplateVariable::Plain(self.examples[name].clone())
+            }
+            _ if matches!(
+                mode,
+                UnknownVariableMode::UnsetPlaceholder | UnknownVariableMode::SetPlaceholder
+            ) && is_valid_name(name) =>
             {
-                Variable::Placeholder(marker_with(None))
+                TemplateVariable::Placeholder(marker_with(None))
             }
-            _ => Variable::Plain(String::new()),
+            _ => TemplateVariable::Plain(String::new()),
         }
     }
 }
 
-fn unmark_gap(mut gap: Gap) -> Gap {
-    if let GapKind::Include { name, path } = &mut gap.kind {
+fn unmark_missing_input(mut missing: MissingInput) -> MissingInput {
+    if let MissingInputKind::Include { name, path } = &mut missing.kind {
         (*name, *path) = (unmark_text(name), unmark_text(path));
     }
-    gap
+    missing
 }
 
-fn reference<'r>(name: &'r str, kind: Kind, default: Option<&'r str>) -> Reference<'r> {
-    Reference {
+fn reference<'r>(
+    name: &'r str,
+    kind: ReferenceKind,
+    default: Option<&'r str>,
+) -> VariableReference<'r> {
+    VariableReference {
         kind,
         name,
         default,

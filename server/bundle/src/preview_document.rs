@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use krakend_document::{Format, FormatError};
+use krakend_document::{ConfigFormat, FormatError};
 use serde_json::Value;
 
 use crate::markers::{distinct_markers, json_reference, text_reference, unmark_json};
@@ -14,16 +14,16 @@ use crate::markers::{distinct_markers, json_reference, text_reference, unmark_js
 const MAX_SEARCHED_MARKERS: usize = 256;
 
 /// A rendered text with markers.
-pub(crate) struct MarkedText<'t> {
+pub(crate) struct TextWithMarkers<'t> {
     pub text: &'t str,
-    pub format: Format,
+    pub format: ConfigFormat,
     /// Whether a `${NAME}` that the template wrote is a reference.
     pub keeps_own_references: bool,
     /// The text for a marker that cannot be shown as a reference.
     pub value_of: &'t dyn Fn(&str) -> String,
 }
 
-impl MarkedText<'_> {
+impl TextWithMarkers<'_> {
     /// The document, with as many markers as possible shown as references.
     pub fn to_json(&self) -> Result<String, FormatError> {
         let markers = distinct_markers(self.text);
@@ -55,7 +55,7 @@ impl MarkedText<'_> {
     ) -> Result<String, FormatError> {
         let fill = |text: String, marker: &&str| text.replace(marker, &(self.value_of)(marker));
         let mut text = filled.iter().fold(self.text.to_owned(), fill);
-        if self.format == Format::Json {
+        if self.format == ConfigFormat::Json {
             // This form keeps the lines of the rendering, which findings name.
             let document = unmark_json(&text, self.keeps_own_references).text;
             if self.format.parse(&document).is_ok() {
@@ -114,26 +114,33 @@ mod tests {
     fn only_markers_that_stand_for_members_lose_their_reference() {
         let lists = json!({"l": ["${json:A}"], "n": "${json:B}", "t": "x${A}"});
         for (format, text) in [
-            (Format::Yaml, "l: [$@{A}]\nn: $@{B}\nt: x$@{A}"),
-            (Format::Yaml, "l: [$@{A}]\n$@{M}\nn: $@{B}\nt: x$@{A}"),
-            (Format::Toml, "l = [$@{A}]\n$@{M}\nn = $@{B}\nt = 'x$@{A}'"),
+            (ConfigFormat::Yaml, "l: [$@{A}]\nn: $@{B}\nt: x$@{A}"),
+            (ConfigFormat::Yaml, "l: [$@{A}]\n$@{M}\nn: $@{B}\nt: x$@{A}"),
             (
-                Format::Json,
+                ConfigFormat::Toml,
+                "l = [$@{A}]\n$@{M}\nn = $@{B}\nt = 'x$@{A}'",
+            ),
+            (
+                ConfigFormat::Json,
                 r#"{"l": [$@{A}], "n": $@{B}0, "t": "x$@{A}"}"#,
             ),
             (
-                Format::Json,
+                ConfigFormat::Json,
                 r#"{"l": [$@{A}], $@{M} "n": $@{B}, "t": "x$@{A}"}"#,
             ),
         ] {
-            let marked = MarkedText {
+            let marked = TextWithMarkers {
                 text,
                 format,
                 keeps_own_references: false,
                 value_of: &|_| String::new(),
             };
             let document = marked.to_json().expect(text);
-            assert_eq!(Format::Json.parse(&document), Ok(lists.clone()), "{text}");
+            assert_eq!(
+                ConfigFormat::Json.parse(&document),
+                Ok(lists.clone()),
+                "{text}"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// What a reference stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ReferenceKind {
     Text,
     /// A text that never leaves the node.
     Secret,
@@ -16,25 +16,25 @@ pub enum Kind {
 
 /// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reference<'t> {
-    pub kind: Kind,
+pub struct VariableReference<'t> {
+    pub kind: ReferenceKind,
     pub name: &'t str,
     pub default: Option<&'t str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part<'t> {
+pub(crate) enum TextSegment<'t> {
     Text(&'t str),
-    Reference(Reference<'t>),
+    VariableReference(VariableReference<'t>),
 }
 
-impl<'t> Reference<'t> {
+impl<'t> VariableReference<'t> {
     /// From what stands between the braces. A name may be that of a file, so it cannot lead out of a directory.
-    fn read(inner: &'t str) -> Option<Self> {
+    fn parse(inner: &'t str) -> Option<Self> {
         let prefixes = [
-            ("secret:", Kind::Secret),
-            ("json:", Kind::Json),
-            ("", Kind::Text),
+            ("secret:", ReferenceKind::Secret),
+            ("json:", ReferenceKind::Json),
+            ("", ReferenceKind::Text),
         ];
         let mut prefixes = prefixes.into_iter();
         let (kind, rest) = prefixes.find_map(|(it, kind)| Some((kind, inner.strip_prefix(it)?)))?;
@@ -42,7 +42,7 @@ impl<'t> Reference<'t> {
             Some((name, default)) => (name, Some(default)),
             None => (rest, None),
         };
-        is_name(name).then_some(Self {
+        is_valid_name(name).then_some(Self {
             kind,
             name,
             default,
@@ -50,12 +50,12 @@ impl<'t> Reference<'t> {
     }
 }
 
-impl fmt::Display for Reference<'_> {
+impl fmt::Display for VariableReference<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = match self.kind {
-            Kind::Text => "",
-            Kind::Secret => "secret:",
-            Kind::Json => "json:",
+            ReferenceKind::Text => "",
+            ReferenceKind::Secret => "secret:",
+            ReferenceKind::Json => "json:",
         };
         match self.default {
             Some(default) => write!(f, "${{{prefix}{}:-{default}}}", self.name),
@@ -65,7 +65,7 @@ impl fmt::Display for Reference<'_> {
 }
 
 /// Whether a reference can have this name.
-pub(crate) fn is_name(name: &str) -> bool {
+pub(crate) fn is_valid_name(name: &str) -> bool {
     name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
         && name
             .chars()
@@ -73,25 +73,32 @@ pub(crate) fn is_name(name: &str) -> bool {
 }
 
 /// Braces that hold no name are text.
-pub(crate) fn parts(mut text: &str) -> Vec<Part<'_>> {
-    let mut parts = Vec::new();
+pub(crate) fn parse_segments(mut text: &str) -> Vec<TextSegment<'_>> {
+    let mut segments = Vec::new();
     while let Some((before, after)) = text.split_once("${") {
         let reference = after.split_once('}');
-        let reference = reference.and_then(|(inner, rest)| Some((Reference::read(inner)?, rest)));
+        let reference =
+            reference.and_then(|(inner, rest)| Some((VariableReference::parse(inner)?, rest)));
         text = match (before.strip_suffix('$'), reference) {
             (None, Some((reference, rest))) => {
-                parts.extend([Part::Text(before), Part::Reference(reference)]);
+                segments.extend([
+                    TextSegment::Text(before),
+                    TextSegment::VariableReference(reference),
+                ]);
                 rest
             }
             (escaped, _) => {
-                parts.extend([Part::Text(escaped.unwrap_or(before)), Part::Text("${")]);
+                segments.extend([
+                    TextSegment::Text(escaped.unwrap_or(before)),
+                    TextSegment::Text("${"),
+                ]);
                 after
             }
         };
     }
-    parts.push(Part::Text(text));
-    parts.retain(|it| *it != Part::Text(""));
-    parts
+    segments.push(TextSegment::Text(text));
+    segments.retain(|it| *it != TextSegment::Text(""));
+    segments
 }
 
 /// Escapes each `${` that one of the `values` brought into a rendered document, so that filling in references leaves it as it is.
@@ -108,7 +115,7 @@ pub fn escape_values<'v>(document: &mut Value, values: impl IntoIterator<Item = 
 
 fn escape_in(value: &mut Value, pieces: &[&str]) {
     match value {
-        Value::String(text) => *text = escaped(text, pieces),
+        Value::String(text) => *text = escape_pieces(text, pieces),
         Value::Array(items) => items.iter_mut().for_each(|it| escape_in(it, pieces)),
         Value::Object(members) => members.values_mut().for_each(|it| escape_in(it, pieces)),
         _ => {}
@@ -116,30 +123,33 @@ fn escape_in(value: &mut Value, pieces: &[&str]) {
 }
 
 /// Text that a longer piece has matched is not searched again.
-fn escaped(text: &str, pieces: &[&str]) -> String {
+fn escape_pieces(text: &str, pieces: &[&str]) -> String {
     let Some((longest, others)) = pieces.split_first() else {
         return text.to_owned();
     };
-    let between: Vec<String> = text.split(longest).map(|it| escaped(it, others)).collect();
+    let between: Vec<String> = text
+        .split(longest)
+        .map(|it| escape_pieces(it, others))
+        .collect();
     between.join(&longest.replace("${", "$${"))
 }
 
 /// The text with each reference replaced.
-pub fn replace_references(text: &str, value: impl Fn(&Reference<'_>) -> String) -> String {
-    let replace = |part: Part<'_>| match part {
-        Part::Text(text) => text.to_owned(),
-        Part::Reference(reference) => value(&reference),
+pub fn replace_references(text: &str, value: impl Fn(&VariableReference<'_>) -> String) -> String {
+    let replace = |segment: TextSegment<'_>| match segment {
+        TextSegment::Text(text) => text.to_owned(),
+        TextSegment::VariableReference(reference) => value(&reference),
     };
-    parts(text).into_iter().map(replace).collect()
+    parse_segments(text).into_iter().map(replace).collect()
 }
 
 pub fn has_reference(text: &str) -> bool {
-    parts(text)
+    parse_segments(text)
         .iter()
-        .any(|it| matches!(it, Part::Reference(_)))
+        .any(|it| matches!(it, TextSegment::VariableReference(_)))
 }
 
 pub fn has_secret(text: &str) -> bool {
-    let is_secret = |it: &Part<'_>| matches!(it, Part::Reference(it) if it.kind == Kind::Secret);
-    parts(text).iter().any(is_secret)
+    let is_secret = |it: &TextSegment<'_>| matches!(it, TextSegment::VariableReference(it) if it.kind == ReferenceKind::Secret);
+    parse_segments(text).iter().any(is_secret)
 }

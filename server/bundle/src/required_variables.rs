@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use krakend_document::missing_protections;
 use serde_json::Value;
 
-use crate::Flexible;
+use crate::FlexibleConfig;
 
 /// Values that survive conversion to a number or from JSON, and that no template is likely to contain.
 const PROBE: &str = "73019";
@@ -21,21 +21,21 @@ const MAX_GUESSED_BYTES: usize = 32 << 20;
 const MAX_WORD_BYTES: usize = 40;
 
 /// Values by variable name.
-pub(crate) type Assignment<'a> = BTreeMap<&'a str, &'a str>;
+pub(crate) type VariableAssignment<'a> = BTreeMap<&'a str, &'a str>;
 
 /// The preview of a template, and the means to render it with some variables changed.
-pub(crate) struct Probe<'p> {
-    pub flexible: &'p Flexible,
+pub(crate) struct RequiredVariableProbe<'p> {
+    pub flexible: &'p FlexibleConfig,
     /// The preview as it was rendered.
     pub text: &'p str,
     pub document: &'p Value,
     /// Whether the preview treats placeholders as unset variables, and so shows the template's defaults.
     pub shows_defaults: bool,
-    pub render: &'p dyn Fn(&Assignment<'_>) -> Option<String>,
+    pub render: &'p dyn Fn(&VariableAssignment<'_>) -> Option<String>,
     pub parse: &'p dyn Fn(&str) -> Option<Value>,
 }
 
-impl Probe<'_> {
+impl RequiredVariableProbe<'_> {
     /// The `candidates` that would silently change a value or drop a protection if they were unset.
     pub fn required(&self, candidates: &[&str]) -> BTreeSet<String> {
         let (probed, untested) = candidates.split_at(candidates.len().min(MAX_PROBED_VARIABLES));
@@ -45,11 +45,11 @@ impl Probe<'_> {
             literals.map(String::as_str).chain([PROBE]).collect()
         };
         let mut guesses = self.guesses(compared.literals.iter().map(String::as_str));
-        let affordable = MAX_GUESSED_BYTES / (self.text.len() * probed.len()).max(1);
-        let is_exhaustive = guesses.len() <= affordable;
-        guesses.truncate(affordable);
+        let max_guesses = MAX_GUESSED_BYTES / (self.text.len() * probed.len()).max(1);
+        let is_exhaustive = guesses.len() <= max_guesses;
+        guesses.truncate(max_guesses);
         // Unless the template gives the same text twice, a changed text says nothing about a variable.
-        let is_repeatable = (self.render)(&Assignment::new()).as_deref() == Some(self.text);
+        let is_repeatable = (self.render)(&VariableAssignment::new()).as_deref() == Some(self.text);
         let mut required: BTreeSet<&str> = untested.iter().copied().collect();
         for &name in probed {
             let mut values = values_of(name).into_iter().chain(guesses.iter().copied());
@@ -90,7 +90,7 @@ impl Probe<'_> {
     }
 
     /// The variables of `assignment` without which one of the protections that it adds is gone.
-    fn jointly_protecting<'a>(&self, assignment: &Assignment<'a>) -> Vec<&'a str> {
+    fn jointly_protecting<'a>(&self, assignment: &VariableAssignment<'a>) -> Vec<&'a str> {
         let added = self.added_protections(assignment);
         if added.is_empty() {
             return Vec::new();
@@ -104,7 +104,7 @@ impl Probe<'_> {
     }
 
     /// The protections that the preview lacks and a rendering with these values has.
-    fn added_protections(&self, assignment: &Assignment<'_>) -> BTreeSet<String> {
+    fn added_protections(&self, assignment: &VariableAssignment<'_>) -> BTreeSet<String> {
         let text = (self.render)(assignment).filter(|text| text != self.text);
         let document = text.and_then(|text| (self.parse)(&text));
         let added = document.map(|it| missing_protections(&it, self.document));
@@ -128,11 +128,13 @@ impl Probe<'_> {
 }
 
 /// Assignments of one value to every variable, up to [`MAX_COMBINATIONS`].
-fn combinations<'a>(choices: &[(&'a str, Vec<&'a str>)]) -> impl Iterator<Item = Assignment<'a>> {
+fn combinations<'a>(
+    choices: &[(&'a str, Vec<&'a str>)],
+) -> impl Iterator<Item = VariableAssignment<'a>> {
     let counts = choices.iter().map(|(_, values)| values.len());
     let total = counts.fold(1, usize::saturating_mul);
     (0..total.min(MAX_COMBINATIONS)).map(move |mut number| {
-        let mut assignment = Assignment::new();
+        let mut assignment = VariableAssignment::new();
         for (name, values) in choices {
             assignment.insert(name, values[number % values.len()]);
             number /= values.len();

@@ -4,26 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::references::{Part, parts};
+use crate::references::{TextSegment, parse_segments};
 use crate::{
-    FileRef, KEY, Kind, Manifest, Reference, for_each_file, hide, inside, is_trivial_value,
+    BundleManifest, FileRef, MANIFEST_KEY, ReferenceKind, VariableReference, bundle_relative_path,
+    for_each_file, is_trivial_value, redact_secrets,
 };
 
 /// Names that one refusal lists.
-pub(crate) const MAX_TOLD: usize = 20;
+pub(crate) const MAX_REPORTED_PROBLEMS: usize = 20;
 
 /// A value that a node has.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Given {
+pub struct VariableValue {
     pub value: String,
     pub is_secret: bool,
 }
 
 /// What a node puts into a document.
-pub trait Machine {
+pub trait NodeEnvironment {
     /// # Errors
     /// It has the value, and cannot read it.
-    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String>;
+    fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String>;
 
     /// A variable of its environment, even an empty one, which [`Machine::value`] counts as unset.
     fn environment(&self, _name: &str) -> Option<String> {
@@ -36,46 +37,46 @@ pub trait Machine {
 
 /// A document as the gateway gets it. It has no `Debug`, because it holds secrets.
 #[derive(Default)]
-pub struct Resolved {
+pub struct ResolvedDocument {
     pub document: Vec<u8>,
     /// Each with its reference.
     pub secrets: BTreeMap<String, String>,
     /// Whether this node's values shaped the document, so that an edited copy cannot be turned back into a version.
     pub(crate) is_rendered: bool,
-    manifest: Manifest,
+    manifest: BundleManifest,
     /// Every value that was changed: where it stands, what it became and what it was.
-    changed: Vec<(String, Value, String)>,
+    substitutions: Vec<(String, Value, String)>,
     /// As the document named them, by where they are.
     paths: BTreeMap<String, String>,
 }
 
-struct Filler<'f> {
-    machine: &'f dyn Machine,
+struct ReferenceResolver<'f> {
+    node: &'f dyn NodeEnvironment,
     defaults: &'f BTreeMap<String, String>,
     secrets: BTreeMap<String, String>,
-    changed: Vec<(String, Value, String)>,
+    substitutions: Vec<(String, Value, String)>,
     problems: BTreeSet<String>,
 }
 
-impl Filler<'_> {
-    fn value(&mut self, reference: &Reference<'_>) -> Option<String> {
+impl ReferenceResolver<'_> {
+    fn value(&mut self, reference: &VariableReference<'_>) -> Option<String> {
         let name = reference.name;
-        let problem = match self.machine.value(reference) {
-            Ok(Some(Given { value, is_secret })) => {
+        let problem = match self.node.value(reference) {
+            Ok(Some(VariableValue { value, is_secret })) => {
                 if is_secret && !is_trivial_value(&value) {
-                    let reference = Reference {
+                    let reference = VariableReference {
                         default: None,
                         ..*reference
                     };
                     // A gateway quotes a JSON string without its quotes.
-                    let is_json = reference.kind == Kind::Json;
+                    let is_json = reference.kind == ReferenceKind::Json;
                     let inner = serde_json::from_str(&value).ok().filter(|_| is_json);
                     let secret = inner.unwrap_or_else(|| value.clone());
                     self.secrets.insert(secret, reference.to_string());
                 }
                 return Some(value);
             }
-            Ok(None) if reference.kind == Kind::Secret => format!(
+            Ok(None) if reference.kind == ReferenceKind::Secret => format!(
                 "${{secret:{name}}} is missing: put it into a file of that name in `secrets_dir`, or into the node's environment"
             ),
             Ok(None) => match self
@@ -89,19 +90,19 @@ impl Filler<'_> {
                     "the variable {name} is not set: add it to `variables` in service.yml or to the node's environment, or publish with `--var {name}=VALUE` (the value may be empty)"
                 ),
             },
-            Err(why) => format!("cannot read {name}: {why}"),
+            Err(reason) => format!("cannot read {name}: {reason}"),
         };
         self.problems.insert(problem);
         None
     }
 
     fn text(&mut self, text: &str) -> Value {
-        let parts = parts(text);
-        if let [Part::Reference(it)] = parts.as_slice()
-            && it.kind == Kind::Json
+        let parts = parse_segments(text);
+        if let [TextSegment::VariableReference(it)] = parts.as_slice()
+            && it.kind == ReferenceKind::Json
         {
-            let read = self.value(it).map(|value| serde_json::from_str(&value));
-            return read.unwrap_or(Ok(Value::Null)).unwrap_or_else(|_| {
+            let parsed = self.value(it).map(|value| serde_json::from_str(&value));
+            return parsed.unwrap_or(Ok(Value::Null)).unwrap_or_else(|_| {
                 self.problems.insert(format!(
                     "the variable {} must be JSON, such as 8080 or true",
                     it.name
@@ -110,8 +111,8 @@ impl Filler<'_> {
             });
         }
         let filled = parts.iter().map(|part| match part {
-            Part::Text(text) => (*text).to_owned(),
-            Part::Reference(reference) => self.value(reference).unwrap_or_default(),
+            TextSegment::Text(text) => (*text).to_owned(),
+            TextSegment::VariableReference(reference) => self.value(reference).unwrap_or_default(),
         });
         filled.collect::<String>().into()
     }
@@ -120,17 +121,18 @@ impl Filler<'_> {
     fn fill(&mut self, value: &mut Value, pointer: &str) {
         match value {
             Value::String(text) if text.contains("${") => {
-                let written = std::mem::take(text);
-                *value = self.text(&written);
-                self.changed.push((pointer.into(), value.clone(), written));
+                let original = std::mem::take(text);
+                *value = self.text(&original);
+                self.substitutions
+                    .push((pointer.into(), value.clone(), original));
             }
             Value::Array(items) => {
-                for (at, item) in items.iter_mut().enumerate() {
-                    self.fill(item, &format!("{pointer}/{at}"));
+                for (index, item) in items.iter_mut().enumerate() {
+                    self.fill(item, &format!("{pointer}/{index}"));
                 }
             }
             Value::Object(members) => {
-                for (key, member) in members.iter_mut().filter(|it| !is_aside(it.0)) {
+                for (key, member) in members.iter_mut().filter(|it| !is_comment_or_schema(it.0)) {
                     let token = key.replace('~', "~0").replace('/', "~1");
                     self.fill(member, &format!("{pointer}/{token}"));
                 }
@@ -140,7 +142,7 @@ impl Filler<'_> {
     }
 }
 
-fn is_aside(key: &str) -> bool {
+fn is_comment_or_schema(key: &str) -> bool {
     key == "$schema" || key.starts_with("@comment")
 }
 
@@ -150,67 +152,71 @@ fn is_aside(key: &str) -> bool {
 /// Every value that is missing, by name.
 pub fn resolve(
     document: &[u8],
-    manifest: &Manifest,
-    machine: &dyn Machine,
-) -> Result<Resolved, String> {
+    manifest: &BundleManifest,
+    node: &dyn NodeEnvironment,
+) -> Result<ResolvedDocument, String> {
     let root = serde_json::from_slice(document).map_err(|error| error.to_string())?;
-    resolve_value(root, manifest, machine)
+    resolve_value(root, manifest, node)
 }
 
 pub(crate) fn resolve_value(
     mut root: Value,
-    manifest: &Manifest,
-    machine: &dyn Machine,
-) -> Result<Resolved, String> {
+    manifest: &BundleManifest,
+    node: &dyn NodeEnvironment,
+) -> Result<ResolvedDocument, String> {
     if let Some(members) = root.as_object_mut() {
-        members.shift_remove(KEY);
+        members.shift_remove(MANIFEST_KEY);
     }
-    let mut resolved = Resolved {
+    let mut resolved = ResolvedDocument {
         is_rendered: manifest.render.is_some(),
         manifest: manifest.clone(),
-        ..Resolved::default()
+        ..ResolvedDocument::default()
     };
     if let Some(defaults) = &manifest.variables {
-        let mut filler = Filler {
-            machine,
+        let mut resolver = ReferenceResolver {
+            node,
             defaults,
             secrets: BTreeMap::new(),
-            changed: Vec::new(),
+            substitutions: Vec::new(),
             problems: BTreeSet::new(),
         };
-        filler.fill(&mut root, "");
-        if !filler.problems.is_empty() {
-            let problems: Vec<_> = filler.problems.into_iter().take(MAX_TOLD).collect();
+        resolver.fill(&mut root, "");
+        if !resolver.problems.is_empty() {
+            let problems: Vec<_> = resolver
+                .problems
+                .into_iter()
+                .take(MAX_REPORTED_PROBLEMS)
+                .collect();
             return Err(problems.join("\n"));
         }
-        (resolved.secrets, resolved.changed) = (filler.secrets, filler.changed);
+        (resolved.secrets, resolved.substitutions) = (resolver.secrets, resolver.substitutions);
     }
     for_each_file(&mut root, &mut |path, _| {
         // A rendering may spell a path differently than its publisher expected, such as with `./` in front.
         let by_location = || {
-            let location = inside(path)?;
+            let location = bundle_relative_path(path)?;
             manifest
                 .files
                 .iter()
-                .find(|it| inside(it.0).as_ref() == Some(&location))
+                .find(|it| bundle_relative_path(it.0).as_ref() == Some(&location))
         };
         if let Some((name, file)) = manifest.files.get_key_value(path).or_else(by_location) {
-            let there = machine.path(name, file);
+            let local_path = node.path(name, file);
             resolved
                 .paths
-                .insert(there.clone(), std::mem::replace(path, there));
+                .insert(local_path.clone(), std::mem::replace(path, local_path));
         }
     });
     resolved.document = serde_json::to_vec_pretty(&root).map_err(|error| error.to_string())?;
     Ok(resolved)
 }
 
-impl Resolved {
+impl ResolvedDocument {
     /// The version's document that an edited copy of this one stands for. No secret is left in it, wherever it was copied to.
     ///
     /// # Errors
     /// The copy is no JSON, or was rendered from a template on this node.
-    pub fn put_back(&self, edited: &[u8]) -> Result<Vec<u8>, String> {
+    pub fn restore_references(&self, edited: &[u8]) -> Result<Vec<u8>, String> {
         if self.is_rendered {
             return Err("this node rendered its file from the version's template, so the edit cannot be adopted: make it in the template (`config export --dir DIR`), and publish that".into());
         }
@@ -221,11 +227,11 @@ impl Resolved {
             }
         });
         if self.manifest.variables.is_some() {
-            self.unfill(&mut root);
+            self.restore_in_strings(&mut root);
         }
-        for (pointer, filled, written) in &self.changed {
+        for (pointer, filled, original) in &self.substitutions {
             if let Some(value) = root.pointer_mut(pointer).filter(|it| *it == filled) {
-                *value = written.as_str().into();
+                *value = original.as_str().into();
             }
         }
         let text = serde_json::to_string_pretty(&root).map_err(|error| error.to_string())?;
@@ -233,18 +239,20 @@ impl Resolved {
     }
 
     /// For texts that were moved or edited.
-    fn unfill(&self, value: &mut Value) {
+    fn restore_in_strings(&self, value: &mut Value) {
         match value {
             Value::String(text) => {
-                let mut known = self.changed.iter().filter(|it| it.1 == text.as_str());
+                let mut known = self.substitutions.iter().filter(|it| it.1 == text.as_str());
                 // Short ones, such as `prod`, may well stand elsewhere by chance.
                 *text = match known.find(|it| text.len() > 8 || crate::has_secret(&it.2)) {
-                    Some((.., written)) => written.clone(),
-                    None => hide(text.replace("${", "$${"), &self.secrets),
+                    Some((.., original)) => original.clone(),
+                    None => redact_secrets(text.replace("${", "$${"), &self.secrets),
                 };
             }
-            Value::Array(items) => items.iter_mut().for_each(|it| self.unfill(it)),
-            Value::Object(members) => members.values_mut().for_each(|it| self.unfill(it)),
+            Value::Array(items) => items.iter_mut().for_each(|it| self.restore_in_strings(it)),
+            Value::Object(members) => members
+                .values_mut()
+                .for_each(|it| self.restore_in_strings(it)),
             _ => {}
         }
     }
@@ -256,18 +264,21 @@ mod tests {
 
     use super::*;
 
-    struct Node;
+    struct FakeNode;
 
-    impl Machine for Node {
-        fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
+    impl NodeEnvironment for FakeNode {
+        fn value(
+            &self,
+            reference: &VariableReference<'_>,
+        ) -> Result<Option<VariableValue>, String> {
             let value = match reference.name {
                 "HOST" => "orders.internal",
                 "RATE" => "50",
                 "api-key" => "hu\"nter2",
                 _ => return Ok(None),
             };
-            let is_secret = reference.kind == Kind::Secret;
-            Ok(Some(Given {
+            let is_secret = reference.kind == ReferenceKind::Secret;
+            Ok(Some(VariableValue {
                 value: value.into(),
                 is_secret,
             }))
@@ -278,9 +289,9 @@ mod tests {
         }
     }
 
-    fn manifest() -> Manifest {
-        Manifest {
-            files: [("a.lua".into(), FileRef::of(b""))].into(),
+    fn manifest() -> BundleManifest {
+        BundleManifest {
+            files: [("a.lua".into(), FileRef::from_content(b""))].into(),
             variables: Some(
                 [
                     ("STAGE".into(), "prod".into()),
@@ -288,15 +299,18 @@ mod tests {
                 ]
                 .into(),
             ),
-            ..Manifest::default()
+            ..BundleManifest::default()
         }
     }
 
-    fn resolved(document: &Value, manifest: &Manifest) -> Result<(Resolved, Value), String> {
+    fn resolved(
+        document: &Value,
+        manifest: &BundleManifest,
+    ) -> Result<(ResolvedDocument, Value), String> {
         let resolved = resolve(
             manifest.attach(&document.to_string()).as_bytes(),
             manifest,
-            &Node,
+            &FakeNode,
         )?;
         let value = serde_json::from_slice(&resolved.document).expect("JSON");
         Ok((resolved, value))
@@ -316,7 +330,7 @@ mod tests {
             resolved(&document, &manifest()).expect("resolved").1,
             expected
         );
-        let without = Manifest {
+        let without = BundleManifest {
             variables: None,
             ..manifest()
         };
@@ -329,13 +343,13 @@ mod tests {
     #[test]
     fn everything_that_is_missing_is_named_and_a_secret_has_no_default() {
         let document = json!({"a": "${ONE}", "b": "${secret:STAGE:-x}", "c": "${json:HOST}"});
-        let refusal = resolved(&document, &manifest()).err().expect("refused");
+        let error = resolved(&document, &manifest()).err().expect("refused");
         for part in [
             "the variable ONE is not set",
             "${secret:STAGE} is missing",
             "HOST must be JSON",
         ] {
-            assert!(refusal.contains(part), "{refusal}");
+            assert!(error.contains(part), "{error}");
         }
     }
 
@@ -348,14 +362,14 @@ mod tests {
         let (resolved, mut edited) = resolved(&document, &manifest()).expect("resolved");
         edited["copy"] = json!("?key=hu\"nter2&${x}");
         edited["hosts"] = json!(["prod", "http://orders.internal"]);
-        let back = resolved
-            .put_back(edited.to_string().as_bytes())
+        let restored = resolved
+            .restore_references(edited.to_string().as_bytes())
             .expect("JSON");
         document["copy"] = json!("?key=${secret:api-key}&$${x}");
         document["hosts"] = json!(["prod", "http://${HOST}"]);
-        document[KEY] = json!(manifest());
+        document[MANIFEST_KEY] = json!(manifest());
         assert_eq!(
-            serde_json::from_slice::<Value>(&back).expect("JSON"),
+            serde_json::from_slice::<Value>(&restored).expect("JSON"),
             document
         );
     }

@@ -6,21 +6,21 @@ use serde::Deserialize;
 use serde_json::Value;
 
 /// So much of a wrong body is told.
-const MAX_QUOTED: usize = 300;
+const MAX_QUOTED_BODY_CHARS: usize = 300;
 
 /// See the module.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Spec {
+pub struct TestSpec {
     #[serde(rename = "in")]
-    pub request: Request,
+    pub request: SpecRequest,
     #[serde(rename = "out")]
-    pub expected: Expected,
+    pub expected: ExpectedResponse,
     /// Further requests, which newer versions of KrakenD's runner know.
     next: Option<Value>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
-pub struct Request {
+pub struct SpecRequest {
     #[serde(default)]
     pub method: String,
     url: String,
@@ -31,7 +31,7 @@ pub struct Request {
 }
 
 #[derive(Clone, Debug, Deserialize)]
-pub struct Expected {
+pub struct ExpectedResponse {
     status_code: u16,
     /// A text or a list of them; an empty text means that the header must be absent.
     #[serde(default)]
@@ -44,19 +44,19 @@ pub struct Expected {
 
 /// What the gateway said. Header names are in lower case.
 #[derive(Clone, Debug, Default)]
-pub struct Answered {
+pub struct ActualResponse {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Spec {
+impl TestSpec {
     /// # Errors
     /// What is wrong with it.
-    pub fn read(text: &[u8]) -> Result<Self, String> {
-        let form = "a spec is {\"in\": {\"url\": …}, \"out\": {\"status_code\": …}}";
+    pub fn parse(text: &[u8]) -> Result<Self, String> {
+        let usage = "a spec is {\"in\": {\"url\": …}, \"out\": {\"status_code\": …}}";
         let spec: Self =
-            serde_json::from_slice(text).map_err(|error| format!("{error}; {form}"))?;
+            serde_json::from_slice(text).map_err(|error| format!("{error}; {usage}"))?;
         match spec.next {
             Some(_) => {
                 Err("`next` is not supported: write each request as a spec of its own".into())
@@ -69,7 +69,7 @@ impl Spec {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn read_strictly(text: &[u8]) -> Result<Self, String> {
+    pub fn parse_strict(text: &[u8]) -> Result<Self, String> {
         let spec: Value = serde_json::from_slice(text).unwrap_or_default();
         let levels: [(&str, &Value, &[&str]); 3] = [
             (
@@ -95,7 +95,7 @@ impl Spec {
                 ));
             }
         }
-        Self::read(text)
+        Self::parse(text)
     }
 
     /// The request goes to the new gateway, whichever host its URL names: that is just its `Host`.
@@ -120,20 +120,24 @@ impl Spec {
     }
 
     /// The first thing in which the answer is not as expected. `hide` takes secrets out of a body before it is cut short.
-    pub fn difference(&self, answer: &Answered, hide: &dyn Fn(&str) -> String) -> Option<String> {
+    pub fn difference(
+        &self,
+        response: &ActualResponse,
+        redact: &dyn Fn(&str) -> String,
+    ) -> Option<String> {
         let expected = &self.expected;
-        if answer.status != expected.status_code {
+        if response.status != expected.status_code {
             return Some(format!(
                 "status {}, expected {}",
-                answer.status, expected.status_code
+                response.status, expected.status_code
             ));
         }
         for (name, wanted) in &expected.header {
-            let found = answer
+            let actual = response
                 .headers
                 .iter()
                 .filter(|it| it.0.eq_ignore_ascii_case(name));
-            let found: Vec<_> = found.map(|it| it.1.as_str()).collect();
+            let actual: Vec<_> = actual.map(|it| it.1.as_str()).collect();
             let all = wanted
                 .as_array()
                 .map_or(std::slice::from_ref(wanted), Vec::as_slice);
@@ -142,21 +146,21 @@ impl Spec {
                 .filter_map(Value::as_str)
                 .filter(|it| !it.is_empty())
                 .collect();
-            if found != wanted {
-                return Some(format!("header {name} is {found:?}, expected {wanted:?}"));
+            if actual != wanted {
+                return Some(format!("header {name} is {actual:?}, expected {wanted:?}"));
             }
         }
-        let body = String::from_utf8_lossy(&answer.body);
+        let body = String::from_utf8_lossy(&response.body);
         let is_same = match &expected.body {
             Value::Null => true,
             Value::String(text) => text.is_empty() || *text == body,
-            wanted => serde_json::from_str(&body).is_ok_and(|found| is_equal(&found, wanted)),
+            wanted => serde_json::from_str(&body).is_ok_and(|actual| is_equal(&actual, wanted)),
         };
         let quoted = || {
-            hide(&body)
+            redact(&body)
                 .trim_end()
                 .chars()
-                .take(MAX_QUOTED)
+                .take(MAX_QUOTED_BODY_CHARS)
                 .collect::<String>()
         };
         (!is_same).then(|| format!("another body than expected: {}", quoted()))
@@ -187,19 +191,19 @@ mod tests {
 
     #[test]
     fn status_headers_and_body_are_held_against_what_is_expected() {
-        let answer = Answered {
+        let response = ActualResponse {
             status: 200,
             headers: vec![("x-krakend-completed".into(), "true".into())],
             body: br#"{"b": [1.0], "a": 2}"#.to_vec(),
         };
         let difference = |out: Value| {
             let spec = json!({"@comment": "", "in": {"url": "http://localhost:8080?to=http://a"}, "out": out});
-            let spec = Spec::read(spec.to_string().as_bytes()).expect("a spec");
+            let spec = TestSpec::parse(spec.to_string().as_bytes()).expect("a spec");
             assert_eq!(
                 spec.host_and_target(),
                 ("localhost:8080", "/?to=http://a".into())
             );
-            spec.difference(&answer, &str::to_owned)
+            spec.difference(&response, &str::to_owned)
         };
         let header = json!({"X-Krakend-Completed": ["true"], "Cache-Control": [""]});
         assert_eq!(
@@ -221,12 +225,12 @@ mod tests {
     fn a_misspelt_key_is_refused_for_publishing_and_tolerated_in_stored_versions() {
         let spec = |out: Value| json!({"@note": "", "in": {"url": "/a"}, "out": out}).to_string();
         let misspelt = spec(json!({"status_code": 200, "headers": {"X-Must": "be"}}));
-        let error = Spec::read_strictly(misspelt.as_bytes()).expect_err("refused");
+        let error = TestSpec::parse_strict(misspelt.as_bytes()).expect_err("refused");
         assert!(
             error.contains("`out` has the unknown key \"headers\""),
             "{error}"
         );
-        assert!(Spec::read(misspelt.as_bytes()).is_ok());
-        assert!(Spec::read_strictly(spec(json!({"status_code": 200})).as_bytes()).is_ok());
+        assert!(TestSpec::parse(misspelt.as_bytes()).is_ok());
+        assert!(TestSpec::parse_strict(spec(json!({"status_code": 200})).as_bytes()).is_ok());
     }
 }

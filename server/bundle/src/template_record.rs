@@ -6,11 +6,14 @@ use krakend_document::missing_protections;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::flexible::MIN_SECRET_BYTES;
-use crate::node_rendering::refuse;
-use crate::references::{Part, parts};
+use crate::flexible_config::MIN_SECRET_BYTES;
+use crate::node_rendering::reject_if_any;
+use crate::references::{TextSegment, parse_segments};
 use crate::resolve::resolve_value;
-use crate::{FileRef, Given, Kind, Layout, Machine, Manifest, Reference, Resolved, hide, resolve};
+use crate::{
+    BundleManifest, FileRef, NodeEnvironment, ReferenceKind, ResolvedDocument, TemplateLayout,
+    VariableReference, VariableValue, redact_secrets, resolve,
+};
 
 /// Stored as one of the bundle's sources, because nodes of release 0.1 reject a manifest with unknown members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +21,7 @@ use crate::{FileRef, Given, Kind, Layout, Machine, Manifest, Reference, Resolved
 pub struct TemplateRecord {
     /// With it, an exported directory is published as it was.
     #[serde(flatten)]
-    pub layout: Layout,
+    pub layout: TemplateLayout,
     /// Whether the publisher accepted missing includes, settings and values, and protections that have no effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_warnings: bool,
@@ -41,30 +44,27 @@ impl TemplateRecord {
     pub fn resolve(
         &self,
         document: &[u8],
-        manifest: &Manifest,
-        machine: &dyn Machine,
-    ) -> Result<Resolved, String> {
-        let machine = TemplateMachine {
-            record: self,
-            machine,
-        };
-        let resolved = match machine.paste(document, manifest) {
-            Some(pasted) => {
-                let mut resolved = resolve_value(pasted.document, manifest, &machine)?;
-                resolved.secrets.extend(pasted.secrets);
+        manifest: &BundleManifest,
+        node: &dyn NodeEnvironment,
+    ) -> Result<ResolvedDocument, String> {
+        let node = TemplateEnvironment { record: self, node };
+        let resolved = match node.interpolate(document, manifest) {
+            Some(interpolated) => {
+                let mut resolved = resolve_value(interpolated.document, manifest, &node)?;
+                resolved.secrets.extend(interpolated.secrets);
                 resolved.is_rendered = true;
                 resolved
             }
-            None => resolve(document, manifest, &machine)?,
+            None => resolve(document, manifest, &node)?,
         };
         let parse =
             |text: &[u8]| serde_json::from_slice::<Value>(text).map_err(|it| it.to_string());
         let no_defaults = BTreeMap::new();
-        let defaults = Placeholders(manifest.variables.as_ref().unwrap_or(&no_defaults));
+        let defaults = PlaceholderEnvironment(manifest.variables.as_ref().unwrap_or(&no_defaults));
         // A default that is not JSON matters only on nodes that use it, and they have refused above.
         if let Ok(preview) = resolve_value(parse(document)?, manifest, &defaults) {
             require_protections(&parse(&preview.document)?, &parse(&resolved.document)?)
-                .map_err(|reason| hide(reason, &resolved.secrets))?;
+                .map_err(|reason| redact_secrets(reason, &resolved.secrets))?;
         }
         Ok(resolved)
     }
@@ -77,66 +77,76 @@ pub(crate) fn require_protections(preview: &Value, document: &Value) -> Result<(
             "this node's rendering lacks {protection}, which the version's preview has: set the template's variables on this node, or publish with the --var values that are meant"
         )
     });
-    refuse(lost.collect())
+    reject_if_any(lost.collect())
 }
 
 /// Reads the environment as a template's `env` does.
-struct TemplateMachine<'m> {
+struct TemplateEnvironment<'m> {
     record: &'m TemplateRecord,
-    machine: &'m dyn Machine,
+    node: &'m dyn NodeEnvironment,
 }
 
 /// A document into whose text values were pasted.
-struct PastedDocument {
+struct InterpolatedDocument {
     document: Value,
     /// Each with its reference.
     secrets: BTreeMap<String, String>,
 }
 
-impl TemplateMachine<'_> {
+impl TemplateEnvironment<'_> {
     /// Pastes the values that reach beyond their reference into the JSON text, as KrakenD does: `a","b` is two items of a list.
     /// `None` if there are none, or if the result is no JSON; a quote is then part of its value.
-    fn paste(&self, document: &[u8], manifest: &Manifest) -> Option<PastedDocument> {
+    fn interpolate(
+        &self,
+        document: &[u8],
+        manifest: &BundleManifest,
+    ) -> Option<InterpolatedDocument> {
         let original = std::str::from_utf8(document).ok()?;
         let mut text = original.to_owned();
         let mut secrets = BTreeMap::new();
         let mut seen = BTreeSet::new();
-        for part in parts(original) {
-            let Part::Reference(reference) = part else {
+        for part in parse_segments(original) {
+            let TextSegment::VariableReference(reference) = part else {
                 continue;
             };
-            let written = reference.to_string();
+            let reference_text = reference.to_string();
             if !self.record.unquoted_variables.contains(reference.name)
-                || !seen.insert(written.clone())
+                || !seen.insert(reference_text.clone())
             {
                 continue;
             }
-            let Some(given) = self.value_or_default(&reference, manifest) else {
+            let Some(variable) = self.value_or_default(&reference, manifest) else {
                 continue;
             };
-            let (pattern, alone) = match reference.kind {
-                Kind::Json => (format!("\"{written}\""), given.value.clone()),
-                Kind::Text | Kind::Secret => (written.clone(), format!("\"{}\"", given.value)),
+            let (pattern, standalone_json) = match reference.kind {
+                ReferenceKind::Json => (format!("\"{reference_text}\""), variable.value.clone()),
+                ReferenceKind::Text | ReferenceKind::Secret => {
+                    (reference_text.clone(), format!("\"{}\"", variable.value))
+                }
             };
-            let is_contained = serde_json::from_str::<Value>(&alone).is_ok()
-                || (reference.kind != Kind::Json && !given.value.contains('"'));
+            let is_contained = serde_json::from_str::<Value>(&standalone_json).is_ok()
+                || (reference.kind != ReferenceKind::Json && !variable.value.contains('"'));
             if !is_contained {
-                text = text.replace(&pattern, &given.value.replace("${", "$${"));
+                text = text.replace(&pattern, &variable.value.replace("${", "$${"));
                 // The gateway sees the pieces between the quotes, and may log one of them.
-                let pieces = given.value.split('"').filter(|_| given.is_secret);
+                let pieces = variable.value.split('"').filter(|_| variable.is_secret);
                 let pieces = pieces.filter(|it| it.len() >= MIN_SECRET_BYTES);
-                secrets.extend(pieces.map(|it| (it.to_owned(), written.clone())));
+                secrets.extend(pieces.map(|it| (it.to_owned(), reference_text.clone())));
             }
         }
         let document = (text != original).then(|| serde_json::from_str(&text).ok())??;
-        Some(PastedDocument { document, secrets })
+        Some(InterpolatedDocument { document, secrets })
     }
 
-    fn value_or_default(&self, reference: &Reference<'_>, manifest: &Manifest) -> Option<Given> {
-        let is_empty = || self.machine.environment(reference.name).is_some();
-        self.machine.value(reference).ok()?.or_else(|| {
+    fn value_or_default(
+        &self,
+        reference: &VariableReference<'_>,
+        manifest: &BundleManifest,
+    ) -> Option<VariableValue> {
+        let is_empty = || self.node.environment(reference.name).is_some();
+        self.node.value(reference).ok()?.or_else(|| {
             let default = manifest.variables.as_ref()?.get(reference.name)?;
-            (!is_empty()).then(|| Given {
+            (!is_empty()).then(|| VariableValue {
                 value: default.clone(),
                 is_secret: false,
             })
@@ -144,43 +154,45 @@ impl TemplateMachine<'_> {
     }
 }
 
-impl Machine for TemplateMachine<'_> {
-    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
-        let environment = self.machine.environment(reference.name);
-        let Some(mut given) = self.machine.value(reference)? else {
+impl NodeEnvironment for TemplateEnvironment<'_> {
+    fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String> {
+        let environment = self.node.environment(reference.name);
+        let Some(mut variable) = self.node.value(reference)? else {
             let is_empty = environment.is_some_and(|it| it.is_empty());
-            return Ok((is_empty && reference.kind != Kind::Secret).then(|| Given {
-                value: reference.default.unwrap_or_default().to_owned(),
-                is_secret: false,
-            }));
+            return Ok(
+                (is_empty && reference.kind != ReferenceKind::Secret).then(|| VariableValue {
+                    value: reference.default.unwrap_or_default().to_owned(),
+                    is_secret: false,
+                }),
+            );
         };
-        if reference.kind != Kind::Json
+        if reference.kind != ReferenceKind::Json
             && self.record.unquoted_variables.contains(reference.name)
-            && environment.as_ref() == Some(&given.value)
-            && let Ok(unescaped) = serde_json::from_str(&format!("\"{}\"", given.value))
+            && environment.as_ref() == Some(&variable.value)
+            && let Ok(unescaped) = serde_json::from_str(&format!("\"{}\"", variable.value))
         {
-            given.value = unescaped;
+            variable.value = unescaped;
         }
-        Ok(Some(given))
+        Ok(Some(variable))
     }
 
     fn path(&self, name: &str, file: &FileRef) -> String {
-        self.machine.path(name, file)
+        self.node.path(name, file)
     }
 }
 
 /// Leaves the references that have no default in place.
-struct Placeholders<'d>(&'d BTreeMap<String, String>);
+struct PlaceholderEnvironment<'d>(&'d BTreeMap<String, String>);
 
-impl Machine for Placeholders<'_> {
-    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
+impl NodeEnvironment for PlaceholderEnvironment<'_> {
+    fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String> {
         let has_default = reference.default.is_some() || self.0.contains_key(reference.name);
         let value = match reference.kind {
-            Kind::Text | Kind::Json if has_default => return Ok(None),
-            Kind::Json => Value::from(reference.to_string()).to_string(),
-            Kind::Text | Kind::Secret => reference.to_string(),
+            ReferenceKind::Text | ReferenceKind::Json if has_default => return Ok(None),
+            ReferenceKind::Json => Value::from(reference.to_string()).to_string(),
+            ReferenceKind::Text | ReferenceKind::Secret => reference.to_string(),
         };
-        Ok(Some(Given {
+        Ok(Some(VariableValue {
             value,
             is_secret: false,
         }))

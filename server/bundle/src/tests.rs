@@ -9,18 +9,18 @@ use serde_json::{Value, json};
 use crate::files::StoredSources;
 use crate::*;
 
-type Variables<'v> = &'v [(&'v str, &'v str)];
+type EnvVars<'v> = &'v [(&'v str, &'v str)];
 
-struct Node<'n>(Variables<'n>);
+struct FakeNode<'n>(EnvVars<'n>);
 
-impl Machine for Node<'_> {
-    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
+impl NodeEnvironment for FakeNode<'_> {
+    fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String> {
         assert!(!reference.name.contains('/'), "{}", reference.name);
         let found = self
             .0
             .iter()
             .find(|it| it.0 == reference.name && !it.1.is_empty());
-        Ok(found.map(|(name, value)| Given {
+        Ok(found.map(|(name, value)| VariableValue {
             value: (*value).into(),
             is_secret: is_secret_variable(name),
         }))
@@ -35,15 +35,15 @@ impl Machine for Node<'_> {
     }
 }
 
-struct Published {
-    preview: Preview,
-    manifest: Manifest,
+struct PublishedTemplate {
+    preview: TemplatePreview,
+    manifest: BundleManifest,
     record: TemplateRecord,
     sources: StoredSources,
 }
 
 /// Publishes `main` from a machine with this environment.
-fn publish(main: &str, environment: Variables<'_>) -> Result<Published, PreviewError> {
+fn publish(main: &str, environment: EnvVars<'_>) -> Result<PublishedTemplate, PreviewError> {
     publish_as("krakend.json", main, environment)
 }
 
@@ -51,13 +51,13 @@ fn publish(main: &str, environment: Variables<'_>) -> Result<Published, PreviewE
 fn publish_as(
     output: &str,
     main: &str,
-    environment: Variables<'_>,
-) -> Result<Published, PreviewError> {
-    let layout = Layout {
+    environment: EnvVars<'_>,
+) -> Result<PublishedTemplate, PreviewError> {
+    let layout = TemplateLayout {
         output: Some(output.into()),
         main: "krakend.tmpl".into(),
         settings: Some("settings".into()),
-        ..Layout::default()
+        ..TemplateLayout::default()
     };
     let files = [
         ("krakend.tmpl", main),
@@ -65,13 +65,13 @@ fn publish_as(
         ("prod.json", "1"),
     ];
     let sources = StoredSources(files.map(|it| (it.0.into(), it.1.into())).into());
-    let flexible = Flexible::load(&layout, main, &sources)?;
+    let flexible = FlexibleConfig::load(&layout, main, &sources)?;
     let lookup = |name: &str| Some(environment.iter().find(|it| it.0 == name)?.1.to_owned());
-    let previewer = Previewer::new(&flexible, &sources, &BTreeMap::new(), &lookup, false)?;
+    let previewer = TemplatePreviewer::new(&flexible, &sources, &BTreeMap::new(), &lookup, false)?;
     let is_plain = previewer.references_are_exact() && previewer.knows_all_computed();
     let once = is_plain.then(|| previewer.with_references()).transpose()?;
     let preview = once.flatten().map_or_else(|| previewer.for_nodes(), Ok)?;
-    let manifest = Manifest {
+    let manifest = BundleManifest {
         variables: Some(previewer.known().clone()),
         render: preview
             .required_on_nodes
@@ -81,13 +81,13 @@ fn publish_as(
                 required,
                 ..NodeRendering::default()
             }),
-        ..Manifest::default()
+        ..BundleManifest::default()
     };
     let record = TemplateRecord {
-        unquoted_variables: previewer.unquoted(),
+        unquoted_variables: previewer.unquoted_variables(),
         ..TemplateRecord::default()
     };
-    Ok(Published {
+    Ok(PublishedTemplate {
         record,
         preview,
         manifest,
@@ -95,9 +95,9 @@ fn publish_as(
     })
 }
 
-impl Published {
-    fn on(&self, node: Variables<'_>) -> Result<Value, String> {
-        let (document, node) = (self.preview.document.as_bytes(), &Node(node));
+impl PublishedTemplate {
+    fn resolve_on(&self, node: EnvVars<'_>) -> Result<Value, String> {
+        let (document, node) = (self.preview.document.as_bytes(), &FakeNode(node));
         let resolved = match &self.manifest.render {
             Some(render) => render.render(document, &self.manifest, &self.sources, node)?,
             None => self.record.resolve(document, &self.manifest, node)?,
@@ -113,7 +113,7 @@ fn printed_variables_become_references_that_released_nodes_fill_in() {
     assert_eq!(published.manifest.render, None);
     let node = [("A", "x"), ("CORS_ALLOW_CREDENTIALS", "true")];
     let expected = json!({"a": ["x"], "on": true, "port": 80});
-    assert_eq!(published.on(&node), Ok(expected));
+    assert_eq!(published.resolve_on(&node), Ok(expected));
 }
 
 #[test]
@@ -150,7 +150,11 @@ fn nodes_render_variables_in_keys_lists_conditions_and_computed_names() {
     ] {
         let published = publish(main, &[]).expect(main);
         assert!(published.manifest.render.is_some(), "{main}");
-        assert_eq!(published.on(&[("X", value)]), Ok(expected), "{main}");
+        assert_eq!(
+            published.resolve_on(&[("X", value)]),
+            Ok(expected),
+            "{main}"
+        );
     }
 }
 
@@ -158,8 +162,11 @@ fn nodes_render_variables_in_keys_lists_conditions_and_computed_names() {
 fn the_publishers_value_holds_only_on_nodes_without_their_own() {
     let main = r#"{"a": "{{ env "STAGE" | upper }}"}"#;
     let published = publish(main, &[("STAGE", "prod")]).expect("published");
-    assert_eq!(published.on(&[]), Ok(json!({"a": "PROD"})));
-    assert_eq!(published.on(&[("STAGE", "dev")]), Ok(json!({"a": "DEV"})));
+    assert_eq!(published.resolve_on(&[]), Ok(json!({"a": "PROD"})));
+    assert_eq!(
+        published.resolve_on(&[("STAGE", "dev")]),
+        Ok(json!({"a": "DEV"}))
+    );
 }
 
 #[test]
@@ -172,12 +179,14 @@ fn no_secret_gets_into_a_preview_or_an_error() {
         published.preview.document,
         r#"{"a": "${secret:DB_PASSWORD}", "b": ""}"#
     );
-    let error = published.on(&secret).expect_err("the include is missing");
+    let error = published
+        .resolve_on(&secret)
+        .expect_err("the include is missing");
     assert!(
         error.contains("include \"${secret:DB_PASSWORD}\""),
         "{error}"
     );
-    let error = published.on(&[]).expect_err("it would be empty");
+    let error = published.resolve_on(&[]).expect_err("it would be empty");
     assert!(error.contains("DB_PASSWORD is not set"), "{error}");
 }
 
@@ -197,8 +206,8 @@ fn a_node_refuses_a_rendering_without_a_protection_of_the_preview() {
     let main = r#"{"endpoints": [{"endpoint": "/a", "extra_config": {
         {{ if ne (env "STAGE") "dev" }}"auth/validator": {"alg": "RS256"}{{ end }} }}]}"#;
     let published = publish(main, &[]).expect("published");
-    assert!(published.on(&[("STAGE", "prod")]).is_ok());
-    let error = published.on(&[("STAGE", "dev")]).expect_err("open");
+    assert!(published.resolve_on(&[("STAGE", "prod")]).is_ok());
+    let error = published.resolve_on(&[("STAGE", "dev")]).expect_err("open");
     assert!(
         error.contains("lacks \"auth/validator\" of endpoint GET /a"),
         "{error}"
@@ -208,12 +217,17 @@ fn a_node_refuses_a_rendering_without_a_protection_of_the_preview() {
 #[test]
 fn missing_includes_settings_and_values_are_gaps_for_publisher_and_node() {
     let main = "{\"a\": \"{{ include \"nope\" }}\",\n{{ if .limits.on }}{{ end }}\n\"b\": \"{{ .hosts.dev }}\"}";
-    let gaps = publish(main, &[]).expect("rendered").preview.gaps;
-    let lines: Vec<_> = gaps.iter().map(|gap| gap.position.line).collect();
-    assert_eq!(lines, [2, 1, 3], "{gaps:?}");
+    let missing_inputs = publish(main, &[]).expect("rendered").preview.missing_inputs;
+    let lines: Vec<_> = missing_inputs
+        .iter()
+        .map(|missing| missing.position.line)
+        .collect();
+    assert_eq!(lines, [2, 1, 3], "{missing_inputs:?}");
     let main = r#"{"a": "{{ index .hosts (env "STAGE") }}"}"#;
     let published = publish(main, &[("STAGE", "prod")]).expect("published");
-    let error = published.on(&[("STAGE", "dev")]).expect_err("no such host");
+    let error = published
+        .resolve_on(&[("STAGE", "dev")])
+        .expect_err("no such host");
     assert!(error.starts_with("krakend.tmpl:1: "), "{error}");
 }
 
@@ -223,11 +237,11 @@ fn a_template_on_a_node_reads_no_file_outside_its_bundle() {
         r#"{"a": {{ include (env "FILE" | default "prod.json") }}, "b": "{{ env (env "NAME") }}"}"#;
     let published = publish(main, &[]).expect("published");
     assert_eq!(
-        published.on(&[("NAME", "../x")]),
+        published.resolve_on(&[("NAME", "../x")]),
         Ok(json!({"a": 1, "b": ""}))
     );
     for file in ["/etc/hostname", "../../../../../etc/hostname"] {
-        assert!(published.on(&[("FILE", file)]).is_err(), "{file}");
+        assert!(published.resolve_on(&[("FILE", file)]).is_err(), "{file}");
     }
 }
 
@@ -243,15 +257,18 @@ fn references_give_what_krakend_renders_for_escapes_and_empty_values() {
     assert_eq!(published.manifest.render, None);
     let node = [("A", r"1\n2"), ("B", r"1\n2"), ("C", ""), ("D", "")];
     let expected = json!({"raw": "1\n2", "quoted": r"1\n2", "empty": "d"});
-    assert_eq!(published.on(&node), Ok(expected));
+    assert_eq!(published.resolve_on(&node), Ok(expected));
 }
 
 #[test]
 fn an_empty_variable_on_a_node_wins_over_the_publishers_value() {
     let main = r#"{"open": {{ if env "OPEN" }}true{{ else }}false{{ end }}}"#;
     let published = publish(main, &[("OPEN", "1")]).expect("published");
-    assert_eq!(published.on(&[]), Ok(json!({"open": true})));
-    assert_eq!(published.on(&[("OPEN", "")]), Ok(json!({"open": false})));
+    assert_eq!(published.resolve_on(&[]), Ok(json!({"open": true})));
+    assert_eq!(
+        published.resolve_on(&[("OPEN", "")]),
+        Ok(json!({"open": false}))
+    );
 }
 
 #[test]
@@ -262,19 +279,22 @@ fn a_value_that_turns_a_protection_off_is_refused_unless_it_is_the_default() {
         ))
     };
     let published = publish(&limit(r#"{{ env "RATE" }}"#), &[]).expect("published");
-    assert!(published.on(&[("RATE", "5")]).is_ok());
-    let refusal = published.on(&[("RATE", "0")]).expect_err("refused");
-    assert!(refusal.contains("lacks \"max_rate\""), "{refusal}");
+    assert!(published.resolve_on(&[("RATE", "5")]).is_ok());
+    let error = published.resolve_on(&[("RATE", "0")]).expect_err("refused");
+    assert!(error.contains("lacks \"max_rate\""), "{error}");
     let optional = publish(&limit(r#"{{ env "RATE" | default 0 }}"#), &[]).expect("published");
-    assert!(optional.on(&[]).is_ok());
+    assert!(optional.resolve_on(&[]).is_ok());
 }
 
 #[test]
 fn a_default_keeps_its_type_through_to_json() {
     let main = r#"{"on": {{ env "X" | default true | toJson }}}"#;
     let published = publish(main, &[]).expect("published");
-    assert_eq!(published.on(&[]), Ok(json!({"on": true})));
-    assert_eq!(published.on(&[("X", "no")]), Ok(json!({"on": "no"})));
+    assert_eq!(published.resolve_on(&[]), Ok(json!({"on": true})));
+    assert_eq!(
+        published.resolve_on(&[("X", "no")]),
+        Ok(json!({"on": "no"}))
+    );
 }
 
 #[test]
@@ -291,7 +311,7 @@ fn a_value_is_not_searched_for_references() {
         let expected =
             json!({"s": "X", "p": format!("x:{password}"), "q": password.to_uppercase()});
         assert_eq!(
-            published.on(&[("S", "x"), ("A_PASSWORD", password)]),
+            published.resolve_on(&[("S", "x"), ("A_PASSWORD", password)]),
             Ok(expected)
         );
     }
@@ -308,10 +328,10 @@ fn a_settings_file_is_missed_however_it_is_reached() {
         r#"pluck "auth" ."#,
     ] {
         let main = format!("{{ {{{{ if {condition} }}}}\"a\": 1{{{{ end }}}} }}");
-        let gaps = publish(&main, &[]).expect(condition).preview.gaps;
+        let missing_inputs = publish(&main, &[]).expect(condition).preview.missing_inputs;
         assert!(
-            matches!(&gaps[..], [Gap { kind: GapKind::Settings { name }, .. }] if name.starts_with("auth")),
-            "{condition}: {gaps:?}"
+            matches!(&missing_inputs[..], [MissingInput { kind: MissingInputKind::Settings { name }, .. }] if name.starts_with("auth")),
+            "{condition}: {missing_inputs:?}"
         );
     }
     let optional = r#"{ {{ if or (hasKey . "auth") (index . (env "X")) }}"a": 1{{ end }} }"#;
@@ -319,16 +339,16 @@ fn a_settings_file_is_missed_however_it_is_reached() {
         publish(optional, &[])
             .expect("published")
             .preview
-            .gaps
+            .missing_inputs
             .is_empty()
     );
 }
 
 #[test]
 fn a_template_that_looks_for_settings_and_finds_none_at_all_has_a_gap() {
-    let layout = Layout {
+    let layout = TemplateLayout {
         main: "krakend.tmpl".into(),
-        ..Layout::default()
+        ..TemplateLayout::default()
     };
     let sources = StoredSources([].into());
     for main in [
@@ -340,23 +360,23 @@ fn a_template_that_looks_for_settings_and_finds_none_at_all_has_a_gap() {
         r#"{{ if (omit (deepCopy .) "x").a }}{{ end }}"#,
         "{{ range keys . }}{{ end }}",
     ] {
-        let flexible = Flexible::load(&layout, main, &sources).expect(main);
+        let flexible = FlexibleConfig::load(&layout, main, &sources).expect(main);
         let options = krakend_template::RenderOptions::default();
         let rendered = flexible.render(&sources, &mut |_| unreachable!(), &options);
-        assert_eq!(rendered.expect(main).gaps.len(), 1, "{main}");
+        assert_eq!(rendered.expect(main).missing_inputs.len(), 1, "{main}");
     }
 }
 
 #[test]
 fn a_function_that_only_krakend_has_hides_no_missing_input() {
-    let layout = Layout {
+    let layout = TemplateLayout {
         main: "krakend.tmpl".into(),
-        ..Layout::default()
+        ..TemplateLayout::default()
     };
     let sources = StoredSources([].into());
     let main = r#"{{ now | date "2006" }}{{ index . "auth" }}{{ if semverCompare "1" "1" }}{{ include (print "a" ".json") }}{{ end }}"#;
-    let flexible = Flexible::load(&layout, main, &sources).expect("parsed");
-    let previewer = Previewer::new(&flexible, &sources, &BTreeMap::new(), &|_| None, false);
+    let flexible = FlexibleConfig::load(&layout, main, &sources).expect("parsed");
+    let previewer = TemplatePreviewer::new(&flexible, &sources, &BTreeMap::new(), &|_| None, false);
     assert_eq!(previewer.expect("no secrets").missing_inputs().len(), 2);
 }
 
@@ -373,10 +393,12 @@ fn a_secret_is_no_default_and_an_example_stays_in_the_preview() {
     let main =
         r#"{"p": "{{ (env "DB_PASS" | mustFromJson).password }}", "k": "{{ env "ROLES_KEY" }}"}"#;
     let sources = StoredSources(BTreeMap::new());
-    let flexible = Flexible::load(&Layout::default(), main, &sources).expect("parsed");
+    let flexible =
+        FlexibleConfig::load(&TemplateLayout::default(), main, &sources).expect("parsed");
     let pair = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
-    let with =
-        |name, value| Previewer::new(&flexible, &sources, &pair(name, value), &|_| None, false);
+    let with = |name, value| {
+        TemplatePreviewer::new(&flexible, &sources, &pair(name, value), &|_| None, false)
+    };
     assert!(with("DB_PASS", "hunter").is_err() && with("ROLES_KEY", "c2VjcmV0MQ==").is_err());
     let previewer = with("ROLES_KEY", "realm_access.roles").expect("no secret");
     assert!(previewer.for_nodes().is_err());
@@ -399,8 +421,8 @@ fn a_bundled_file_is_found_under_any_spelling_of_its_path() {
     published
         .manifest
         .files
-        .insert("keys/jwk.json".into(), FileRef::of(b"{}"));
-    let served = published.on(&[]).expect("resolved");
+        .insert("keys/jwk.json".into(), FileRef::from_content(b"{}"));
+    let served = published.resolve_on(&[]).expect("resolved");
     assert_eq!(
         served["endpoints"][0]["extra_config"]["auth/validator"]["jwk_local_path"],
         "keys/jwk.json"
@@ -419,11 +441,13 @@ fn a_value_that_reaches_beyond_its_reference_is_read_as_krakend_reads_it() {
         ("Q", r#"a","b"#),
     ];
     let expected = json!({"deny": ["ssn", "${N}"], "n": 1, "m": 2, "quoted": r#"a","b"#});
-    assert_eq!(published.on(&node), Ok(expected));
-    let lone_quote = published.on(&[("F", "a\"b"), ("N", "1"), ("Q", "q")]);
+    assert_eq!(published.resolve_on(&node), Ok(expected));
+    let lone_quote = published.resolve_on(&[("F", "a\"b"), ("N", "1"), ("Q", "q")]);
     assert_eq!(lone_quote.expect("filled in")["deny"], json!(["a\"b"]));
 
     let both = r#"{"raw": "{{ env "A" }}", "quoted": {{ env "A" | quote }}}"#;
-    let rendered = publish(both, &[]).expect("published").on(&[("A", r"1\n2")]);
+    let rendered = publish(both, &[])
+        .expect("published")
+        .resolve_on(&[("A", r"1\n2")]);
     assert_eq!(rendered, Ok(json!({"raw": "1\n2", "quoted": r"1\n2"})));
 }

@@ -9,8 +9,8 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::{client::legacy::Client as Http, rt::TokioExecutor};
 use krakend_api::Problem;
-use krakend_connect::Connector;
-use krakend_settings::{one_word, read_token};
+use krakend_connect::HttpsConnector;
+use krakend_settings::{read_token, strip_whitespace};
 
 use super::{
     Client,
@@ -29,7 +29,7 @@ pub struct ApiClient {
     /// The index of the server that responded last. It is tried first, so that a frozen one costs a command only one timeout.
     preferred: AtomicUsize,
     token: String,
-    http: Http<Connector, Full<Bytes>>,
+    http: Http<HttpsConnector, Full<Bytes>>,
 }
 
 /// A request to the API.
@@ -98,7 +98,7 @@ impl ApiClient {
                 bail!("--server {server}: write http://HOST:PORT or https://HOST:PORT");
             }
         }
-        let connector = Connector::new(target.ca_file.as_deref(), "--ca-file")?;
+        let connector = HttpsConnector::new(target.ca_file.as_deref(), "--ca-file")?;
         Ok(Self {
             token: token(target.token)?,
             servers: target.servers,
@@ -308,9 +308,9 @@ fn token(named: Option<Token>) -> anyhow::Result<String> {
         false => anyhow!("the token {error}"),
     })?;
     if let Some(warning) = &token.warning {
-        krakend_log::tell!("warning: {warning}");
+        krakend_log::print_stderr!("warning: {warning}");
     }
-    Ok(one_word(&token.text).to_string())
+    Ok(strip_whitespace(&token.text).to_string())
 }
 
 /// An answer as it was before a manager compressed it.

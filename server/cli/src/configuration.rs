@@ -20,8 +20,8 @@ use anyhow::bail;
 use clap::Subcommand;
 use http::Method;
 use krakend_api as api;
-use krakend_log::tell;
-use krakend_redact::placeholders;
+use krakend_log::print_stderr;
+use krakend_redact::find_placeholders;
 use krakend_settings::parse_duration;
 
 use super::{
@@ -232,9 +232,9 @@ impl Config {
                 output.print(&version, |version| {
                     serde_json::to_string_pretty(&version.document).unwrap_or_default()
                 })?;
-                let hidden = placeholders(&version.document).len();
+                let hidden = find_placeholders(&version.document).len();
                 if hidden > 0 {
-                    tell!(
+                    print_stderr!(
                         "secrets hidden from your role: {hidden}. This copy cannot be published; operators get a complete one with `config export`"
                     );
                 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
 use super::{Output, client::Unreachable, output::Ended, refused::Refused};
@@ -47,8 +47,8 @@ pub fn tell(error: &anyhow::Error, output: Output) {
         Output::Json | Output::Yaml => output.text(&problem(error, &text), |_| String::new()).ok(),
     };
     match told {
-        Some(told) => tell!("{told}"),
-        None => tell!("krakend-cluster-manager: {text}"),
+        Some(told) => print_stderr!("{told}"),
+        None => print_stderr!("krakend-cluster-manager: {text}"),
     }
 }
 

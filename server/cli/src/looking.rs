@@ -122,7 +122,9 @@ impl Events {
     }
 
     async fn tell(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let kind = self.kind.map(|it| krakend_settings::list(&[it]).join(","));
+        let kind = self
+            .kind
+            .map(|it| krakend_settings::parse_list(&[it]).join(","));
         let path = query(
             "/v1/events",
             &[

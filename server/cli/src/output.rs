@@ -70,13 +70,13 @@ impl Output {
 
 /// Writes lines to standard output. False when its reader has gone, such as `head`, which has seen enough.
 pub fn say(text: &str) -> anyhow::Result<bool> {
-    Ok(console::say(text)?)
+    Ok(console::print_line(text)?)
 }
 
 /// Writes what a command makes: to a file, which only its owner reads where it is new, or to standard output where no file is
 /// named, or `-`.
 pub fn write_to(file: Option<&Path>, content: &[u8]) -> anyhow::Result<()> {
-    let Some(file) = file.filter(|it| !krakend_settings::is_standard(it)) else {
+    let Some(file) = file.filter(|it| !krakend_settings::is_stdio(it)) else {
         return Ok(console::write(content).map(drop)?);
     };
     let mut options = OpenOptions::new();

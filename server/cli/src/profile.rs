@@ -103,7 +103,7 @@ impl Target {
             None => file,
         };
         let flags = options.flags;
-        let some = |servers: &[String]| Some(list(servers)).filter(|it| !it.is_empty());
+        let some = |servers: &[String]| Some(parse_list(servers)).filter(|it| !it.is_empty());
         let given = (some(&options.server), flags.server);
         let own = some(&profile.servers.unwrap_or_default());
         let servers = first(given, (own, flags.profile));

@@ -9,7 +9,7 @@ pub mod words;
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use krakend_api::{self as api, RolloutAction as Action};
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use krakend_settings::parse_duration;
 
 use super::{
@@ -183,7 +183,7 @@ impl Which {
             && let (None, Some(newest)) = (&fleet.rollout, fleet.version)
         {
             let flag = flag(&self.fleet);
-            tell!(
+            print_stderr!(
                 "note: v{newest} went to all nodes at once after this rollout; `config wait{flag}` follows it"
             );
         }

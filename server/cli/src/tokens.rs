@@ -64,7 +64,7 @@ pub enum Token {
 
 /// The fleets of `--fleets`. An empty list means all of them, which a variable that nobody has set must not bring about.
 fn bound_to(given: &[String]) -> anyhow::Result<Vec<String>> {
-    let fleets = krakend_settings::list(given);
+    let fleets = krakend_settings::parse_list(given);
     if fleets.is_empty() && !given.is_empty() {
         bail!("--fleets names no fleet: name one, or leave the flag out for all fleets");
     }
@@ -88,14 +88,14 @@ impl Token {
                 });
                 let made = client.ask(Ask::post("/v1/tokens", &body)).await?;
                 let made: Value = serde_json::from_slice(&made)?;
-                krakend_settings::hide_output();
+                krakend_settings::restrict_stdout_permissions();
                 output.print(&made, |made| text(&made["token"]))
             }
             Self::CreateJoin { fleet, ttl, uses } => {
                 let body = json!({ "fleet": fleet, "ttl_s": ttl, "max_uses": uses });
                 let made = client.ask(Ask::post("/v1/join-tokens", &body)).await?;
                 let made: api::NewJoinToken = serde_json::from_slice(&made)?;
-                krakend_settings::hide_output();
+                krakend_settings::restrict_stdout_permissions();
                 output.print(&made, |made| made.token.clone())
             }
             Self::List(watch) => {

@@ -62,7 +62,7 @@ impl Unnamed {
 
     /// Writes all of it to standard output. A reader that goes before the end has nothing, so that is an error, too.
     pub fn give(mut self) -> anyhow::Result<()> {
-        krakend_settings::hide_output();
+        krakend_settings::restrict_stdout_permissions();
         let mut out = io::stdout().lock();
         let given = self
             .0

@@ -25,7 +25,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tower::Service;
 
 /// Where Debian, Red Hat and SUSE keep the authorities that a machine trusts.
-const AUTHORITIES: [&str; 3] = [
+const SYSTEM_CA_FILES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -33,44 +33,44 @@ const AUTHORITIES: [&str; 3] = [
 
 /// Opens connections.
 #[derive(Clone)]
-pub struct Connector {
+pub struct HttpsConnector {
     http: HttpConnector,
     tls: TlsConnector,
     /// What names the authority, said when a certificate is not trusted.
-    setting: &'static str,
+    ca_setting: &'static str,
 }
 
-impl Connector {
+impl HttpsConnector {
     /// `ca_file` replaces the authorities that the machine trusts; `setting` is what names it.
-    pub fn new(ca_file: Option<&Path>, setting: &'static str) -> anyhow::Result<Self> {
+    pub fn new(ca_file: Option<&Path>, ca_setting: &'static str) -> anyhow::Result<Self> {
         let Some(path) = ca_file else {
-            return Self::with_authorities(None, setting);
+            return Self::with_ca_pem(None, ca_setting);
         };
         let pem = krakend_settings::read(path)
             .with_context(|| format!("reading the authorities in {}", path.display()))?;
-        Self::with_authorities(Some(&pem), setting)
+        Self::with_ca_pem(Some(&pem), ca_setting)
             .with_context(|| format!("{} holds no usable certificate", path.display()))
     }
 
     /// The same with the authorities as PEM.
-    pub fn with_authorities(pem: Option<&[u8]>, setting: &'static str) -> anyhow::Result<Self> {
+    pub fn with_ca_pem(pem: Option<&[u8]>, ca_setting: &'static str) -> anyhow::Result<Self> {
         let mut http = HttpConnector::new();
         http.enforce_http(false);
         http.set_nodelay(true);
         let mut roots = RootCertStore::empty();
         match pem {
             Some(pem) => {
-                for authority in CertificateDer::pem_slice_iter(pem) {
-                    roots.add(authority?)?;
+                for certificate in CertificateDer::pem_slice_iter(pem) {
+                    roots.add(certificate?)?;
                 }
             }
             None => {
-                let found = AUTHORITIES
+                let system_cas = SYSTEM_CA_FILES
                     .iter()
                     .find_map(|path| CertificateDer::pem_file_iter(path).ok());
-                for authority in found.into_iter().flatten().flatten() {
+                for certificate in system_cas.into_iter().flatten().flatten() {
                     // One that rustls does not take is no reason to trust the others less.
-                    let _ = roots.add(authority);
+                    let _ = roots.add(certificate);
                 }
             }
         }
@@ -82,13 +82,13 @@ impl Connector {
         Ok(Self {
             http,
             tls: TlsConnector::from(Arc::new(config)),
-            setting,
+            ca_setting,
         })
     }
 }
 
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Stream>;
+impl Service<Uri> for HttpsConnector {
+    type Response = TokioIo<MaybeTlsStream>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
@@ -103,40 +103,40 @@ impl Service<Uri> for Connector {
             .trim_start_matches('[')
             .trim_end_matches(']')
             .to_owned();
-        let setting = self.setting;
+        let ca_setting = self.ca_setting;
         let connecting = self.http.call(uri);
         Box::pin(async move {
             let stream = connecting.await.map_err(io::Error::other)?.into_inner();
             let Some(tls) = tls else {
-                return Ok(TokioIo::new(Stream::Plain(stream)));
+                return Ok(TokioIo::new(MaybeTlsStream::Plain(stream)));
             };
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
             let stream = tls.connect(name, stream).await.map_err(|error| {
                 io::Error::new(
                     error.kind(),
                     format!(
-                        "the TLS handshake failed: {error} ({setting} names the authority to trust)"
+                        "the TLS handshake failed: {error} ({ca_setting} names the authority to trust)"
                     ),
                 )
             })?;
-            Ok(TokioIo::new(Stream::Tls(Box::new(stream))))
+            Ok(TokioIo::new(MaybeTlsStream::Tls(Box::new(stream))))
         })
     }
 }
 
 /// A connection.
-pub enum Stream {
+pub enum MaybeTlsStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-impl Connection for Stream {
+impl Connection for MaybeTlsStream {
     fn connected(&self) -> Connected {
         Connected::new()
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for MaybeTlsStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -149,7 +149,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for MaybeTlsStream {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,

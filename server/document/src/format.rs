@@ -11,7 +11,7 @@ use crate::tree::for_each_extra_config;
 
 /// The format of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum ConfigFormat {
     Json,
     Yaml,
     Toml,
@@ -21,12 +21,12 @@ pub enum Format {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not valid {format}: {reason}")]
 pub struct FormatError {
-    pub format: Format,
+    pub format: ConfigFormat,
     /// With line and column where the parser gives them. It quotes no line, which could hold a secret.
     pub reason: String,
 }
 
-impl fmt::Display for Format {
+impl fmt::Display for ConfigFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Json => "JSON",
@@ -36,9 +36,9 @@ impl fmt::Display for Format {
     }
 }
 
-impl Format {
+impl ConfigFormat {
     /// The format that a file name stands for. As in KrakenD, every unknown extension means JSON.
-    pub fn of_path(path: impl AsRef<Path>) -> Self {
+    pub fn from_path(path: impl AsRef<Path>) -> Self {
         let extension = path.as_ref().extension().unwrap_or_default();
         match extension.to_ascii_lowercase().to_str() {
             Some("yml" | "yaml") => Self::Yaml,
@@ -159,7 +159,9 @@ mod tests {
     fn yaml_anchors_merges_and_odd_keys_become_plain_json() {
         let text = "version: 3\r\nbase: &base {method: GET, timeout: 1s}\r\nslow: &slow {<<: *base, timeout: 9s}\r\n\
             endpoints:\r\n  - <<: [*slow]\r\n    codes: {404: no}\r\n---\r\nversion: 4\r\n";
-        let parsed = Format::of_path("a/krakend.yml").parse(text).expect("YAML");
+        let parsed = ConfigFormat::from_path("a/krakend.yml")
+            .parse(text)
+            .expect("YAML");
         assert_eq!(parsed["version"], 3);
         let expected = json!([{"codes": {"404": "no"}, "timeout": "9s", "method": "GET"}]);
         assert_eq!(parsed["endpoints"], expected);
@@ -169,14 +171,17 @@ mod tests {
     fn toml_tables_become_objects() {
         let text = "version = 3\n[[endpoints]]\nendpoint = \"/a\"\n[endpoints.extra_config.\"qos/ratelimit/router\"]\nmax_rate = 0.5\n";
         let expected = json!({"version": 3, "endpoints": [{"endpoint": "/a", "extra_config": {"qos/ratelimit/router": {"max_rate": 0.5}}}]});
-        assert_eq!(Format::of_path("krakend.toml").parse(text), Ok(expected));
+        assert_eq!(
+            ConfigFormat::from_path("krakend.toml").parse(text),
+            Ok(expected)
+        );
     }
 
     #[test]
     fn an_error_names_the_line_and_quotes_no_value() {
         for (format, text) in [
-            (Format::Yaml, "a: 1\nb: hunter2: c\n"),
-            (Format::Toml, "a = 1\nb = \"hunter2\n"),
+            (ConfigFormat::Yaml, "a: 1\nb: hunter2: c\n"),
+            (ConfigFormat::Toml, "a = 1\nb = \"hunter2\n"),
         ] {
             let error = format.parse(text).expect_err(text).to_string();
             assert!(error.contains("line 2"), "{error}");
@@ -186,9 +191,9 @@ mod tests {
 
     #[test]
     fn an_action_is_no_yaml_and_a_list_of_namespaces_is_one_object() {
-        let error = Format::Yaml.parse("extra_config: {{ marshal .s }}");
+        let error = ConfigFormat::Yaml.parse("extra_config: {{ marshal .s }}");
         assert!(error.is_err_and(|it| it.to_string().contains("FC_ENABLE")));
-        let parsed = Format::Yaml.parse("extra_config:\n- a: 1\n- b: 2\n");
+        let parsed = ConfigFormat::Yaml.parse("extra_config:\n- a: 1\n- b: 2\n");
         assert_eq!(parsed, Ok(json!({"extra_config": {"a": 1, "b": 2}})));
     }
 }

@@ -10,10 +10,13 @@ mod syntax;
 mod translate;
 mod tree;
 
-pub use format::{Format, FormatError};
-pub use migrate::{MigrateError, Migration, migrate, migrate_settings};
+pub use format::{ConfigFormat, FormatError};
+pub use migrate::{MigrateError, MigratedFile, migrate, migrate_settings};
 pub use namespaces::{ALIASES, is_protecting, short_namespace};
 pub use protection::missing_protections;
-pub use syntax::Syntax;
-pub use translate::{Note, Target, TranslateError, Translation, shorten_namespaces, translate};
+pub use syntax::SyntaxVersion;
+pub use translate::{
+    TranslateError, TranslationNote, TranslationReport, TranslationTarget, shorten_namespaces,
+    translate,
+};
 pub use tree::{for_each_namespace, merged_objects};

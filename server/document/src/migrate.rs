@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use crate::tree::{for_each_extra_config, member};
 use crate::{
-    ALIASES, Format, FormatError, Note, Syntax, Target, TranslateError, Translation, translate,
+    ALIASES, ConfigFormat, FormatError, SyntaxVersion, TranslateError, TranslationNote,
+    TranslationReport, TranslationTarget, translate,
 };
 
 /// Without one of these keys, a file's `version` may be that of an API.
@@ -14,9 +15,9 @@ const SECTIONS: [&str; 3] = ["endpoints", "async_agent", "extra_config"];
 
 /// A file's new text, and what was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Migration {
+pub struct MigratedFile {
     pub text: String,
-    pub translation: Translation,
+    pub translation: TranslationReport,
 }
 
 /// Why a file was not migrated.
@@ -38,7 +39,11 @@ pub enum MigrateError {
 ///
 /// # Errors
 /// See [`MigrateError`].
-pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migration, MigrateError> {
+pub fn migrate(
+    text: &str,
+    format: ConfigFormat,
+    loads_plugins: bool,
+) -> Result<MigratedFile, MigrateError> {
     let format = actual_format(text, format);
     let parse = |text: &str| format.parse(text.trim_start_matches('\u{feff}'));
     let has_actions = text.contains("{{");
@@ -57,9 +62,9 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
         }
         _ => return migrate_fragment(text, has_actions && is_main_template(text), loads_plugins),
     };
-    Syntax::of_document(&document).ok_or(MigrateError::UnknownVersion)?;
-    let target = Target {
-        syntax: Syntax::V4,
+    SyntaxVersion::from_document(&document).ok_or(MigrateError::UnknownVersion)?;
+    let target = TranslationTarget {
+        syntax: SyntaxVersion::V4,
         loads_plugins,
     };
     // Renaming in the text would leave the short name twice.
@@ -71,7 +76,7 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
     let translation = translate(&mut document, target)?;
     if translation.changes.is_empty() {
         let text = text.to_owned();
-        return Ok(Migration { text, translation });
+        return Ok(MigratedFile { text, translation });
     }
     // "version": 3 may also stand in static data, so each candidate is verified by parsing it.
     let renamed = rename_namespaces(text);
@@ -79,34 +84,34 @@ pub fn migrate(text: &str, format: Format, loads_plugins: bool) -> Result<Migrat
     let mut candidates = versions
         .map(|offset| with_version_4(&renamed, offset))
         .chain([renamed.clone()]);
-    let is_right = |candidate: &String| {
+    let is_equivalent = |candidate: &String| {
         parse(candidate).is_ok_and(|mut parsed| {
-            let is_version_4 = Syntax::of_document(&parsed) == Some(Syntax::V4);
+            let is_version_4 = SyntaxVersion::from_document(&parsed) == Some(SyntaxVersion::V4);
             parsed["version"] = document["version"].clone();
             is_version_4 && parsed == document
         })
     };
-    let text = match candidates.find(is_right).filter(|_| !has_both_names) {
+    let text = match candidates.find(is_equivalent).filter(|_| !has_both_names) {
         Some(text) => text,
         None => rewrite(&document, format, &translation)?,
     };
-    Ok(Migration { text, translation })
+    Ok(MigratedFile { text, translation })
 }
 
 /// Migrates a file that is known to hold a template's settings. Its `version` stays, however much it resembles a configuration.
 ///
 /// # Errors
 /// See [`MigrateError`].
-pub fn migrate_settings(text: &str, loads_plugins: bool) -> Result<Migration, MigrateError> {
+pub fn migrate_settings(text: &str, loads_plugins: bool) -> Result<MigratedFile, MigrateError> {
     migrate_fragment(text, false, loads_plugins)
 }
 
 /// Standard input and `.tmpl` files have no extension that names their format.
-fn actual_format(text: &str, named: Format) -> Format {
+fn actual_format(text: &str, named: ConfigFormat) -> ConfigFormat {
     let text = text.trim_start_matches('\u{feff}');
     // YAML would also accept some broken JSON.
-    let may_differ = named == Format::Json && !text.trim_start().starts_with('{');
-    let mut others = [Format::Yaml, Format::Toml]
+    let may_differ = named == ConfigFormat::Json && !text.trim_start().starts_with('{');
+    let mut others = [ConfigFormat::Yaml, ConfigFormat::Toml]
         .into_iter()
         .filter(|_| may_differ);
     let found = others.find(|it| it.parse(text).is_ok_and(|it| is_configuration(&it)));
@@ -153,10 +158,10 @@ fn is_configuration(document: &Value) -> bool {
 /// Only JSON is rewritten as a whole: YAML and TOML would lose their comments.
 fn rewrite(
     document: &Value,
-    format: Format,
-    translation: &Translation,
+    format: ConfigFormat,
+    translation: &TranslationReport,
 ) -> Result<String, MigrateError> {
-    if format == Format::Json {
+    if format == ConfigFormat::Json {
         return Ok(format!("{document:#}\n"));
     }
     let edits = translation.changes.iter().map(ToString::to_string);
@@ -169,12 +174,12 @@ fn migrate_fragment(
     text: &str,
     is_main: bool,
     loads_plugins: bool,
-) -> Result<Migration, MigrateError> {
-    let note_at = |text: &str, offset: usize, message: String| Note {
+) -> Result<MigratedFile, MigrateError> {
+    let note_at = |text: &str, offset: usize, message: String| TranslationNote {
         location: format!("line {}", text[..offset].matches('\n').count() + 1),
         message,
     };
-    let mut translation = Translation::default();
+    let mut translation = TranslationReport::default();
     let mut renamed = rename_namespaces(text);
     let mut collisions = Vec::new();
     for (short, long) in ALIASES {
@@ -203,13 +208,13 @@ fn migrate_fragment(
         let is_word = line.is_empty() || line.ends_with(['"', '\'', ' ', '\t', '{', '}', ',']);
         is_word && !line.trim_start().starts_with('#')
     });
-    let obstacles = plugins.filter(|_| !loads_plugins).map(|(offset, _)| {
+    let incompatibilities = plugins.filter(|_| !loads_plugins).map(|(offset, _)| {
         let message = "KrakenD CE 3 loads no Go plugins and would serve without this one";
         note_at(&renamed, offset, message.to_owned())
     });
-    let obstacles: Vec<Note> = obstacles.collect();
-    if !obstacles.is_empty() {
-        return Err(TranslateError { obstacles }.into());
+    let incompatibilities: Vec<TranslationNote> = incompatibilities.collect();
+    if !incompatibilities.is_empty() {
+        return Err(TranslateError { incompatibilities }.into());
     }
     if let Some(offset) = root_version(&renamed) {
         if is_main {
@@ -242,11 +247,11 @@ fn migrate_fragment(
             .warnings
             .push(note_at(&renamed, offset, message.to_owned()));
     }
-    translation.warnings.push(Note {
+    translation.warnings.push(TranslationNote {
         location: "the file".to_owned(),
         message: "it was edited as text, like a template or a part of one; migrate every template, partial and settings file before KrakenD 3 renders them, or it ignores their long namespace names".to_owned(),
     });
-    Ok(Migration {
+    Ok(MigratedFile {
         text: renamed,
         translation,
     })
@@ -264,12 +269,12 @@ fn root_version(text: &str) -> Option<usize> {
         _ => false,
     };
     // A `define` may hold another object with a `version`.
-    let has_section_beside = |offset: &usize| {
+    let has_sibling_section = |offset: &usize| {
         let mut sections = SECTIONS.iter().flat_map(|it| key_offsets(text, it));
         sections.any(|it| enclosing_braces(text, it) == enclosing_braces(text, *offset))
     };
     let candidates = version_digits(text).into_iter().filter(is_root);
-    candidates.min_by_key(|offset| !has_section_beside(offset))
+    candidates.min_by_key(|offset| !has_sibling_section(offset))
 }
 
 /// Where `name` stands as a whole word; some long names are prefixes of others.

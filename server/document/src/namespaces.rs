@@ -99,7 +99,7 @@ pub static ALIASES: [(&str, &str); 34] = [
 ];
 
 /// Prefixes of the namespaces that decide which requests get through, or how many.
-const PROTECTING: [&str; 7] = [
+const PROTECTING_PREFIXES: [&str; 7] = [
     "auth/",
     "security/",
     "qos/",
@@ -117,5 +117,7 @@ pub fn short_namespace(name: &str) -> &str {
 
 /// Whether the namespace with this short name can reject requests.
 pub fn is_protecting(short: &str) -> bool {
-    PROTECTING.iter().any(|prefix| short.starts_with(prefix))
+    PROTECTING_PREFIXES
+        .iter()
+        .any(|prefix| short.starts_with(prefix))
 }

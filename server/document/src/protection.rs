@@ -62,10 +62,10 @@ pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
             .max_by_key(|it| it.0)
             .map(|it| it.1);
         // With as many endpoints gone as added, the same lines of the template rendered them.
-        let in_its_place = removed
+        let at_same_position = removed
             .get(index)
             .filter(|it| removed.len() == added.len() && has_same_method(it, rendered));
-        if let Some(previewed) = in_its_place.or(similar) {
+        if let Some(previewed) = at_same_position.or(similar) {
             compare_endpoint(route, previewed, rendered, &mut missing);
         }
     }
@@ -176,14 +176,14 @@ fn denied_fields(owner: &Value) -> Vec<&str> {
 
 /// A protecting namespace or key, or one restricting option of a namespace.
 #[derive(PartialEq, Eq)]
-struct Protection<'v> {
+struct ProtectionSetting<'v> {
     name: &'v str,
     option: Option<&'static str>,
 }
 
 /// The protections of one service, endpoint or backend.
-fn protections(owner: &Value) -> Vec<Protection<'_>> {
-    let whole = |name| Protection { name, option: None };
+fn protections(owner: &Value) -> Vec<ProtectionSetting<'_>> {
+    let whole = |name| ProtectionSetting { name, option: None };
     let mut found = Vec::new();
     for key in ["allow", "deny", "tls"] {
         if member(owner, key).is_some_and(|value| is_set(value) && !is_on(value, "disabled")) {
@@ -192,7 +192,7 @@ fn protections(owner: &Value) -> Vec<Protection<'_>> {
     }
     if member(owner, "tls").is_some_and(|tls| is_on(tls, "enable_mtls") && !is_on(tls, "disabled"))
     {
-        found.push(Protection {
+        found.push(ProtectionSetting {
             name: "tls",
             option: Some("enable_mtls"),
         });
@@ -206,7 +206,7 @@ fn protections(owner: &Value) -> Vec<Protection<'_>> {
         found.push(whole(name));
         let restricting = RESTRICTING_OPTIONS.into_iter();
         let restricting = restricting.filter(|option| member(options, option).is_some_and(is_set));
-        found.extend(restricting.map(|option| Protection {
+        found.extend(restricting.map(|option| ProtectionSetting {
             name,
             option: Some(option),
         }));

@@ -4,13 +4,13 @@ use serde_json::Value;
 
 /// A document's `version`. KrakenD 2 reads only version 3, and KrakenD 3 only version 4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Syntax {
+pub enum SyntaxVersion {
     #[default]
     V3,
     V4,
 }
 
-impl Syntax {
+impl SyntaxVersion {
     /// The syntax with this `version`.
     pub fn from_number(number: i64) -> Option<Self> {
         match number {
@@ -29,7 +29,7 @@ impl Syntax {
     }
 
     /// The syntax that a document declares. Like KrakenD, this accepts `"4"`, `4.0` and the key in any case.
-    pub fn of_document(document: &Value) -> Option<Self> {
+    pub fn from_document(document: &Value) -> Option<Self> {
         let number = match crate::tree::member(document, "version")? {
             Value::String(text) => text.parse().ok()?,
             other => other.as_f64()? as i64,
@@ -38,7 +38,7 @@ impl Syntax {
     }
 
     /// The syntax that a KrakenD release such as `3.0.5` or `2.13.8-ee` reads. Unnumbered builds count as KrakenD 2.
-    pub fn of_release(release: &str) -> Self {
+    pub fn from_release(release: &str) -> Self {
         let major = release.trim_start_matches('v').split(['.', '-']).next();
         match major.and_then(|major| major.parse::<u32>().ok()) {
             Some(3..) => Self::V4,

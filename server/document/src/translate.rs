@@ -7,44 +7,44 @@ use std::fmt;
 use serde_json::{Map, Value};
 
 use crate::tree::{for_each_extra_config, key_of, member};
-use crate::{Syntax, short_namespace};
+use crate::{SyntaxVersion, short_namespace};
 
 /// Telemetry that KrakenD 3 ignores.
 const REMOVED_TELEMETRY: [&str; 2] = ["telemetry/opencensus", "telemetry/influx"];
 /// A refusal lists at most this many places.
-const MAX_LISTED: usize = 10;
+const MAX_LISTED_INCOMPATIBILITIES: usize = 10;
 
 /// The KrakenD that a document is translated for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Target {
-    pub syntax: Syntax,
+pub struct TranslationTarget {
+    pub syntax: SyntaxVersion,
     /// KrakenD CE 3 loads no Go plugins; KrakenD 2 and the Enterprise edition do.
     pub loads_plugins: bool,
 }
 
-impl Target {
+impl TranslationTarget {
     /// The target for a release as `krakend version` prints it, such as `3.0.5` or `3.0.2-ee`.
-    pub fn of_release(release: &str) -> Self {
-        let syntax = Syntax::of_release(release);
+    pub fn from_release(release: &str) -> Self {
+        let syntax = SyntaxVersion::from_release(release);
         let mut words = release.split(|c: char| !c.is_ascii_alphanumeric());
         let is_enterprise = words
             .any(|word| word.eq_ignore_ascii_case("ee") || word.eq_ignore_ascii_case("enterprise"));
         Self {
             syntax,
-            loads_plugins: syntax == Syntax::V3 || is_enterprise,
+            loads_plugins: syntax == SyntaxVersion::V3 || is_enterprise,
         }
     }
 }
 
 /// One edit, warning or obstacle, with the part of the document that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Note {
+pub struct TranslationNote {
     /// Such as `endpoint GET /a`.
     pub location: String,
     pub message: String,
 }
 
-impl fmt::Display for Note {
+impl fmt::Display for TranslationNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.location, self.message)
     }
@@ -52,25 +52,31 @@ impl fmt::Display for Note {
 
 /// The outcome of [`translate`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Translation {
+pub struct TranslationReport {
     /// Empty when the document was left as it is.
-    pub changes: Vec<Note>,
+    pub changes: Vec<TranslationNote>,
     /// Behaviour that differs on the target and that no edit can preserve.
-    pub warnings: Vec<Note>,
+    pub warnings: Vec<TranslationNote>,
 }
 
 /// The document uses features that the target lacks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct TranslateError {
-    pub obstacles: Vec<Note>,
+    pub incompatibilities: Vec<TranslationNote>,
 }
 
 impl fmt::Display for TranslateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let listed = self.obstacles.iter().take(MAX_LISTED);
+        let listed = self
+            .incompatibilities
+            .iter()
+            .take(MAX_LISTED_INCOMPATIBILITIES);
         let mut lines: Vec<String> = listed.map(ToString::to_string).collect();
-        if self.obstacles.len() > MAX_LISTED {
-            lines.push(format!("and {} more", self.obstacles.len() - MAX_LISTED));
+        if self.incompatibilities.len() > MAX_LISTED_INCOMPATIBILITIES {
+            lines.push(format!(
+                "and {} more",
+                self.incompatibilities.len() - MAX_LISTED_INCOMPATIBILITIES
+            ));
         }
         f.write_str(&lines.join("\n"))
     }
@@ -80,30 +86,33 @@ impl fmt::Display for TranslateError {
 ///
 /// # Errors
 /// The document needs something that the target lacks; it is then partly rewritten and must be discarded.
-pub fn translate(document: &mut Value, target: Target) -> Result<Translation, TranslateError> {
-    let Some(source) = Syntax::of_document(document) else {
-        return Ok(Translation::default());
+pub fn translate(
+    document: &mut Value,
+    target: TranslationTarget,
+) -> Result<TranslationReport, TranslateError> {
+    let Some(source) = SyntaxVersion::from_document(document) else {
+        return Ok(TranslationReport::default());
     };
-    if source == Syntax::V3 && target.syntax == Syntax::V3 {
-        return Ok(Translation::default());
+    if source == SyntaxVersion::V3 && target.syntax == SyntaxVersion::V3 {
+        return Ok(TranslationReport::default());
     }
-    let mut translator = Translator {
+    let mut translator = SyntaxTranslator {
         source,
         target,
         location: "the service".to_owned(),
-        translation: Translation::default(),
-        obstacles: Vec::new(),
+        translation: TranslationReport::default(),
+        incompatibilities: Vec::new(),
     };
-    translator.root(document);
+    translator.translate_root(document);
     for_each_extra_config(document, &mut |location, extra| {
         location.clone_into(&mut translator.location);
-        translator.extra_config(extra);
+        translator.translate_extra_config(extra);
     });
-    if translator.obstacles.is_empty() {
+    if translator.incompatibilities.is_empty() {
         Ok(translator.translation)
     } else {
         Err(TranslateError {
-            obstacles: translator.obstacles,
+            incompatibilities: translator.incompatibilities,
         })
     }
 }
@@ -135,23 +144,23 @@ fn shorten(extra: &mut Map<String, Value>) -> Vec<String> {
     edits
 }
 
-struct Translator {
-    source: Syntax,
-    target: Target,
+struct SyntaxTranslator {
+    source: SyntaxVersion,
+    target: TranslationTarget,
     location: String,
-    translation: Translation,
-    obstacles: Vec<Note>,
+    translation: TranslationReport,
+    incompatibilities: Vec<TranslationNote>,
 }
 
-impl Translator {
-    fn note(&self, message: impl Into<String>) -> Note {
-        Note {
+impl SyntaxTranslator {
+    fn note(&self, message: impl Into<String>) -> TranslationNote {
+        TranslationNote {
             location: self.location.clone(),
             message: message.into(),
         }
     }
 
-    fn changed(&mut self, message: impl Into<String>) {
+    fn record_change(&mut self, message: impl Into<String>) {
         self.translation.changes.push(self.note(message));
     }
 
@@ -159,15 +168,15 @@ impl Translator {
         self.translation.warnings.push(self.note(message));
     }
 
-    fn refuse(&mut self, message: impl Into<String>) {
-        self.obstacles.push(self.note(message));
+    fn reject(&mut self, message: impl Into<String>) {
+        self.incompatibilities.push(self.note(message));
     }
 
-    fn root(&mut self, document: &mut Value) {
+    fn translate_root(&mut self, document: &mut Value) {
         let (from, to) = (self.source.number(), self.target.syntax.number());
         if let Some(key) = key_of(document, "version").cloned().filter(|_| from != to) {
             document[key] = to.into();
-            self.changed(format!("changed \"version\" from {from} to {to}"));
+            self.record_change(format!("changed \"version\" from {from} to {to}"));
         }
         let has_plugin_folder = member(document, "plugin").is_some_and(Value::is_object);
         if has_plugin_folder && !self.target.loads_plugins {
@@ -175,20 +184,22 @@ impl Translator {
         }
     }
 
-    fn extra_config(&mut self, extra: &mut Map<String, Value>) {
+    fn translate_extra_config(&mut self, extra: &mut Map<String, Value>) {
         for edit in shorten(extra) {
-            self.changed(edit);
+            self.record_change(edit);
         }
         for (name, options) in extra {
             match name.as_str() {
-                "proxy" => self.proxy(options),
-                "auth/validator" => self.validator(options),
+                "proxy" => self.translate_proxy(options),
+                "auth/validator" => self.check_validator(options),
                 name if name.starts_with("plugin/") && !self.target.loads_plugins => {
-                    self.refuse(format!(
+                    self.reject(format!(
                         "{name:?} needs a Go plugin, and KrakenD CE 3 would serve without it; keep KrakenD 2, use the Enterprise edition, or replace the plugin"
                     ));
                 }
-                name if REMOVED_TELEMETRY.contains(&name) && self.target.syntax == Syntax::V4 => {
+                name if REMOVED_TELEMETRY.contains(&name)
+                    && self.target.syntax == SyntaxVersion::V4 =>
+                {
                     self.warn(format!(
                         "KrakenD 3 ignores {name:?}; use \"telemetry/opentelemetry\""
                     ));
@@ -198,25 +209,25 @@ impl Translator {
         }
     }
 
-    fn proxy(&mut self, options: &mut Value) {
+    fn translate_proxy(&mut self, options: &mut Value) {
         let Some(options) = options.as_object_mut() else {
             return;
         };
         match (self.source, self.target.syntax) {
-            (Syntax::V3, Syntax::V4) => {
+            (SyntaxVersion::V3, SyntaxVersion::V4) => {
                 for key in ["strategy", "force_sandboxed_request"] {
                     if options.shift_remove(key).is_some() {
-                        self.changed(format!(
+                        self.record_change(format!(
                             "removed {key:?} from \"proxy\": it has no effect in version 3, and would have one in version 4"
                         ));
                     }
                 }
             }
-            (Syntax::V4, Syntax::V3) => {
+            (SyntaxVersion::V4, SyntaxVersion::V3) => {
                 if let Some(strategy) = options.shift_remove("strategy") {
                     let is_sequential = strategy == "sequential";
                     options.insert("sequential".into(), is_sequential.into());
-                    self.changed(format!(
+                    self.record_change(format!(
                         "replaced \"strategy\": {strategy} with \"sequential\": {is_sequential}"
                     ));
                 }
@@ -228,11 +239,11 @@ impl Translator {
         }
     }
 
-    fn validator(&mut self, options: &Value) {
+    fn check_validator(&mut self, options: &Value) {
         let pairs = options["propagate_claims"].as_array().into_iter().flatten();
         let propagated: Vec<&str> = pairs.filter_map(|pair| pair[0].as_str()).collect();
         let is_url = |claim: &str| claim.starts_with("http") && claim.contains('.');
-        if self.target.syntax == Syntax::V4 {
+        if self.target.syntax == SyntaxVersion::V4 {
             for claim in propagated.into_iter().filter(|claim| is_url(claim)) {
                 self.warn(format!(
                     "KrakenD 3 splits the claim {claim:?} in \"propagate_claims\" at its dots, so its header may be empty"
@@ -246,7 +257,7 @@ impl Translator {
         for path in paths.chain(roles).chain(options["scopes_key"].as_str()) {
             let selects_item = |step: &str| step == "*" || step.parse::<usize>().is_ok();
             if path.contains('.') && path.split('.').skip(1).any(selects_item) {
-                self.refuse(format!(
+                self.reject(format!(
                     "the claim path {path:?} has a list index or \"*\", which KrakenD 2 cannot follow; upgrade to KrakenD 3, or use the embedded gateway"
                 ));
             }
@@ -268,7 +279,7 @@ mod tests {
     }
 
     fn translated(mut document: Value, release: &str) -> Result<Value, TranslateError> {
-        translate(&mut document, Target::of_release(release)).map(|_| document)
+        translate(&mut document, TranslationTarget::from_release(release)).map(|_| document)
     }
 
     #[test]
@@ -336,7 +347,7 @@ mod tests {
         let mut document = document(3, json!({"auth/validator": claims}));
         document["plugin"] = json!({"folder": "plugins"});
         document["extra_config"] = json!({"telemetry/opencensus": {}});
-        let translation = translate(&mut document, Target::of_release("3.0.0"));
+        let translation = translate(&mut document, TranslationTarget::from_release("3.0.0"));
         assert_eq!(translation.expect("translated").warnings.len(), 3);
     }
 }

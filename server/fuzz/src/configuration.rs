@@ -1,6 +1,6 @@
 //! Configuration documents in all three formats, and the routes that they define.
 
-use krakend_document::Format;
+use krakend_document::ConfigFormat;
 use krakend_gateway::{RouteTable, Strictness, check, parse};
 
 use crate::Target;
@@ -21,7 +21,7 @@ fn check_document(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else {
         return;
     };
-    for format in ["a.yaml", "a.toml"].map(Format::of_path) {
+    for format in ["a.yaml", "a.toml"].map(ConfigFormat::from_path) {
         if let Ok(json) = format.to_json(text.to_owned()) {
             check_json(json.as_bytes());
         }

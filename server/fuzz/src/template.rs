@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use krakend_template::{Host, Program, RenderOptions, SourceFile, Variable};
+use krakend_template::{
+    RenderOptions, SourceFile, TemplateHost, TemplateProgram, TemplateVariable,
+};
 use serde_json::json;
 
 use crate::Target;
@@ -22,12 +24,12 @@ const MAX_OUTPUT_BYTES: usize = 64 * 1024;
 
 struct FixedHost;
 
-impl Host for FixedHost {
-    fn variable(&mut self, name: &str) -> Variable {
+impl TemplateHost for FixedHost {
+    fn variable(&mut self, name: &str) -> TemplateVariable {
         match name {
-            "A" => Variable::Secret("hunter2".into()),
-            "B" => Variable::Placeholder("${B}".into()),
-            _ => Variable::Plain(String::new()),
+            "A" => TemplateVariable::Secret("hunter2".into()),
+            "B" => TemplateVariable::Placeholder("${B}".into()),
+            _ => TemplateVariable::Plain(String::new()),
         }
     }
 
@@ -41,7 +43,7 @@ fn check(input: &[u8]) {
         path: "main.tmpl".into(),
         text: String::from_utf8_lossy(input).into_owned(),
     };
-    let Ok(program) = Program::parse(&main, &[]) else {
+    let Ok(program) = TemplateProgram::parse(&main, &[]) else {
         return;
     };
     program.variable_uses();

@@ -37,7 +37,7 @@ pub use engine::{
     Pool, RouteTable, Sent, gateway_version, open_websockets, remove_connection_options,
 };
 pub use header_values::is_event_stream;
-pub use krakend_document::Syntax;
+pub use krakend_document::SyntaxVersion;
 pub use layers::{LOG_TARGET, RevokeError};
 pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{

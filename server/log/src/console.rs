@@ -10,8 +10,8 @@ use std::{
 
 /// A line on standard error.
 #[macro_export]
-macro_rules! tell {
-    ($($words:tt)*) => { $crate::console::tell(format_args!($($words)*)) };
+macro_rules! print_stderr {
+    ($($words:tt)*) => { $crate::console::print_stderr(format_args!($($words)*)) };
 }
 
 /// Writes an answer and the end of its line to standard output. False when its reader has gone, such as `head`, which has
@@ -19,8 +19,8 @@ macro_rules! tell {
 ///
 /// # Errors
 /// It was not written, or not all of it: a full disk, for instance.
-pub fn say(answer: impl Display) -> io::Result<bool> {
-    write(format!("{answer}\n").as_bytes())
+pub fn print_line(output: impl Display) -> io::Result<bool> {
+    write(format!("{output}\n").as_bytes())
 }
 
 /// The same for bytes as they are.
@@ -28,10 +28,10 @@ pub fn say(answer: impl Display) -> io::Result<bool> {
 /// # Errors
 /// As [`say`].
 pub fn write(bytes: &[u8]) -> io::Result<bool> {
-    written(&mut io::stdout().lock(), bytes)
+    write_to(&mut io::stdout().lock(), bytes)
 }
 
-fn written(out: &mut impl Write, bytes: &[u8]) -> io::Result<bool> {
+fn write_to(out: &mut impl Write, bytes: &[u8]) -> io::Result<bool> {
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
@@ -43,21 +43,21 @@ fn written(out: &mut impl Write, bytes: &[u8]) -> io::Result<bool> {
 }
 
 /// Writes a line to standard error. There is nobody to be told when that fails.
-pub fn tell(words: impl Display) {
+pub fn print_stderr(message: impl Display) {
     // Log lines that led up to it come first.
     crate::flush();
     let _ = io::stderr()
         .lock()
-        .write_all(format!("{words}\n").as_bytes());
+        .write_all(format!("{message}\n").as_bytes());
 }
 
 /// Prints what a command line asked for or got wrong; the exit code, which is `wrong` where it was wrong.
-pub fn explain(usage: &clap::Error, wrong: u8) -> u8 {
+pub fn print_usage(usage: &clap::Error, usage_exit_code: u8) -> u8 {
     let printed = usage.print().and_then(|()| io::stdout().flush());
     match printed {
-        _ if usage.use_stderr() => wrong,
+        _ if usage.use_stderr() => usage_exit_code,
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            tell(format_args!("writing to standard output: {error}"));
+            print_stderr(format_args!("writing to standard output: {error}"));
             1
         }
         _ => 0,
@@ -68,9 +68,9 @@ pub fn explain(usage: &clap::Error, wrong: u8) -> u8 {
 mod tests {
     use super::*;
 
-    struct Failing(ErrorKind);
+    struct FailingWriter(ErrorKind);
 
-    impl Write for Failing {
+    impl Write for FailingWriter {
         fn write(&mut self, _: &[u8]) -> io::Result<usize> {
             Err(self.0.into())
         }
@@ -82,11 +82,14 @@ mod tests {
 
     #[test]
     fn a_reader_that_has_gone_is_no_error_and_a_full_disk_is_one() {
-        assert!(written(&mut Vec::new(), b"a").expect("written"));
-        let gone = written(&mut Failing(ErrorKind::BrokenPipe), b"a");
-        assert!(!gone.expect("quiet"));
-        let full = written(&mut Failing(ErrorKind::StorageFull), b"a");
-        let told = full.expect_err("an error").to_string();
-        assert!(told.starts_with("writing to standard output: "), "{told}");
+        assert!(write_to(&mut Vec::new(), b"a").expect("written"));
+        let broken_pipe = write_to(&mut FailingWriter(ErrorKind::BrokenPipe), b"a");
+        assert!(!broken_pipe.expect("quiet"));
+        let full = write_to(&mut FailingWriter(ErrorKind::StorageFull), b"a");
+        let message = full.expect_err("an error").to_string();
+        assert!(
+            message.starts_with("writing to standard output: "),
+            "{message}"
+        );
     }
 }

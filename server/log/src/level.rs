@@ -3,7 +3,7 @@ use std::sync::{Mutex, PoisonError};
 use tracing_subscriber::{EnvFilter, Registry, filter::LevelFilter, reload};
 
 /// Longest list that is taken.
-const MAX_LEVEL: usize = 1_000;
+const MAX_LEVEL_BYTES: usize = 1_000;
 
 /// What can be written instead.
 const ADVICE: &str =
@@ -11,14 +11,14 @@ const ADVICE: &str =
 
 /// A level that cannot be used. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LevelError {
+pub enum LogLevelError {
     #[error("{0:?} is not a log level: {ADVICE}")]
     Unknown(String),
     #[error("this program does not write a log yet")]
     NotStarted,
 }
 
-impl LevelError {
+impl LogLevelError {
     /// What to do about it, without the level.
     pub fn advice(&self) -> String {
         match self {
@@ -29,14 +29,14 @@ impl LevelError {
 }
 
 /// What is written, and what the settings say.
-pub struct Levels {
+pub struct LogLevelControl {
     directives: fn(&str) -> String,
-    usual: String,
-    now: Mutex<String>,
+    configured: String,
+    current: Mutex<String>,
     handle: reload::Handle<EnvFilter, Registry>,
 }
 
-impl Levels {
+impl LogLevelControl {
     pub fn new(
         directives: fn(&str) -> String,
         level: &str,
@@ -44,29 +44,29 @@ impl Levels {
     ) -> Self {
         Self {
             directives,
-            usual: level.to_owned(),
-            now: Mutex::new(level.to_owned()),
+            configured: level.to_owned(),
+            current: Mutex::new(level.to_owned()),
             handle,
         }
     }
 
-    pub fn now(&self) -> String {
-        let now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
-        now.clone()
+    pub fn current(&self) -> String {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.clone()
     }
 
-    pub fn set(&self, level: &str) -> Result<String, LevelError> {
+    pub fn set(&self, level: &str) -> Result<String, LogLevelError> {
         let level = match level.trim() {
-            "" => self.usual.as_str(),
+            "" => self.configured.as_str(),
             level => level,
         };
-        let level = read_level(level)?;
+        let level = parse_level(level)?;
         let filter = filter(self.directives, &level)?;
-        let mut now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         self.handle
             .reload(filter)
-            .map_err(|_| LevelError::NotStarted)?;
-        now.clone_from(&level);
+            .map_err(|_| LogLevelError::NotStarted)?;
+        current.clone_from(&level);
         Ok(level)
     }
 }
@@ -75,55 +75,55 @@ impl Levels {
 ///
 /// # Errors
 /// It is neither.
-pub fn read_level(text: &str) -> Result<String, LevelError> {
-    let unknown = || LevelError::Unknown(text.chars().take(100).collect());
-    if text.len() > MAX_LEVEL {
+pub fn parse_level(text: &str) -> Result<String, LogLevelError> {
+    let unknown = || LogLevelError::Unknown(text.chars().take(100).collect());
+    if text.len() > MAX_LEVEL_BYTES {
         return Err(unknown());
     }
     // A word that is no level would be read as a target of which everything is written.
     let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
     let parts = parts.map(|part| match part.rsplit_once('=') {
         Some((target, _)) if target.trim().is_empty() => None,
-        Some((target, level)) => Some(format!("{}={}", target.trim(), one_level(level)?)),
-        None => one_level(part),
+        Some((target, level)) => Some(format!("{}={}", target.trim(), parse_level_name(level)?)),
+        None => parse_level_name(part),
     });
     let parts: Option<Vec<String>> = parts.collect();
     let parts = parts.filter(|it| !it.is_empty());
     Ok(parts.ok_or_else(unknown)?.join(","))
 }
 
-fn one_level(word: &str) -> Option<String> {
-    let word = word.trim().to_lowercase();
-    Some(match word.as_str() {
+fn parse_level_name(name: &str) -> Option<String> {
+    let name = name.trim().to_lowercase();
+    Some(match name.as_str() {
         "critical" | "fatal" | "panic" | "err" => "error".into(),
         "warning" => "warn".into(),
         "notice" => "info".into(),
         // The library takes nothing at all for `error`.
         "" => return None,
-        _ => word.parse::<LevelFilter>().ok()?.to_string(),
+        _ => name.parse::<LevelFilter>().ok()?.to_string(),
     })
 }
 
 /// A plain level means the program's own; libraries speak of their inner life at `info`.
-pub fn filter(directives: fn(&str) -> String, level: &str) -> Result<EnvFilter, LevelError> {
+pub fn filter(directives: fn(&str) -> String, level: &str) -> Result<EnvFilter, LogLevelError> {
     let text = match level.contains([',', '=']) {
         true => level.to_owned(),
         false => directives(level),
     };
-    EnvFilter::try_new(&text).map_err(|_| LevelError::Unknown(level.into()))
+    EnvFilter::try_new(&text).map_err(|_| LogLevelError::Unknown(level.into()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn own(level: &str) -> String {
+    fn test_directives(level: &str) -> String {
         format!("warn,own={level}")
     }
 
     #[test]
     fn a_level_and_a_list_are_taken_in_krakends_words_too_and_a_typing_error_is_refused() {
-        for (level, read) in [
+        for (level, expected) in [
             ("error", "error"),
             ("WARN", "warn"),
             ("WARNING", "warn"),
@@ -136,11 +136,11 @@ mod tests {
             ("a=DEBUG, warning,", "a=debug,warn"),
             ("a::b=info", "a::b=info"),
         ] {
-            assert_eq!(read_level(level).as_deref(), Ok(read), "{level}");
-            assert!(filter(own, read).is_ok(), "{level}");
+            assert_eq!(parse_level(level).as_deref(), Ok(expected), "{level}");
+            assert!(filter(test_directives, expected).is_ok(), "{level}");
         }
         for level in ["debgu", "", ",", "a=debgu", "=debug", "info,debgu", "a="] {
-            let error = read_level(level).expect_err(level);
+            let error = parse_level(level).expect_err(level);
             assert!(error.to_string().contains("error, warn, info, debug"));
         }
     }
@@ -148,14 +148,14 @@ mod tests {
     #[test]
     fn a_level_changes_while_the_program_runs_and_back_to_the_settings() {
         let (_layer, handle) = reload::Layer::<EnvFilter, Registry>::new(EnvFilter::new("info"));
-        let levels = Levels::new(own, "info", handle.clone());
+        let levels = LogLevelControl::new(test_directives, "info", handle.clone());
         assert_eq!(levels.set("debug"), Ok("debug".into()));
         let text = handle.with_current(ToString::to_string).expect("alive");
         assert!(text.contains("own=debug"), "{text}");
         assert!(levels.set("debgu").is_err());
-        assert_eq!(levels.now(), "debug", "a refused one changes nothing");
+        assert_eq!(levels.current(), "debug", "a refused one changes nothing");
         assert_eq!(levels.set("WARNING"), Ok("warn".into()));
         assert_eq!(levels.set(" "), Ok("info".into()));
-        assert_eq!(levels.now(), "info");
+        assert_eq!(levels.current(), "info");
     }
 }

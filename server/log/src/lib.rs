@@ -2,12 +2,12 @@
 //! who asks from elsewhere, and a level that changes while the program runs.
 
 pub mod console;
-mod hide;
+mod cursor;
 mod level;
-mod line;
-mod place;
 mod queue;
+mod redaction;
 mod ring;
+mod text_format;
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -16,18 +16,18 @@ use tracing_subscriber::{
     EnvFilter, Layer, Registry, layer::SubscriberExt, reload, util::SubscriberInitExt,
 };
 
-use level::Levels;
-use line::SeedForm;
+use level::LogLevelControl;
 use queue::LogQueue;
-use ring::{Keep, Ring};
+use ring::{LogRingBuffer, RingBufferLayer};
+use text_format::TextLogFormatter;
 
-pub use hide::{hidden, hide};
-pub use level::{LevelError, read_level};
-pub use place::{Part, Place, PlaceError};
-pub use ring::Line;
+pub use cursor::{LogChunk, LogCursor, ParseCursorError};
+pub use level::{LogLevelError, parse_level};
+pub use redaction::{redact, register_secret};
+pub use ring::BufferedLogLine;
 
 /// Target of lines that another program wrote, such as a supervised gateway.
-pub const FOREIGN: &str = "gateway::output";
+pub const GATEWAY_OUTPUT_TARGET: &str = "gateway::output";
 
 /// How log lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize)]
@@ -39,7 +39,7 @@ pub enum LogFormat {
 
 /// Who writes.
 #[derive(Clone, Copy, Debug)]
-pub struct Program {
+pub struct LoggerOptions {
     /// First word of a line, such as `CM `.
     pub prefix: &'static str,
     /// Source of a kept line: the program's name.
@@ -50,45 +50,47 @@ pub struct Program {
     pub is_queued: bool,
 }
 
-struct Log {
-    ring: Ring,
-    levels: Levels,
+struct LoggerState {
+    ring: LogRingBuffer,
+    levels: LogLevelControl,
 }
 
 /// One process, one log.
-static LOG: OnceLock<Log> = OnceLock::new();
+static LOG: OnceLock<LoggerState> = OnceLock::new();
 static QUEUE: LogQueue = LogQueue::new();
 
 /// A stalled reader must not keep the program from exiting.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends logs to standard error. `level` is a level or a list of `target=level`; one that cannot be read counts as `info`.
-pub fn init(program: Program, format: LogFormat, level: &str) {
-    let level = read_level(level).unwrap_or_else(|_| "info".into());
-    let filter = level::filter(program.directives, &level);
+pub fn init(options: LoggerOptions, format: LogFormat, level: &str) {
+    let level = parse_level(level).unwrap_or_else(|_| "info".into());
+    let filter = level::filter(options.directives, &level);
     let filter = filter.unwrap_or_else(|_| EnvFilter::new("info"));
     let (filter, handle) = reload::Layer::<EnvFilter, Registry>::new(filter);
-    let log = Log {
-        ring: Ring::new(program.name),
-        levels: Levels::new(program.directives, &level, handle),
+    let log = LoggerState {
+        ring: LogRingBuffer::new(options.name),
+        levels: LogLevelControl::new(options.directives, &level, handle),
     };
     if LOG.set(log).is_err() {
         return;
     }
-    let queue = (program.is_queued && spawn_writer()).then_some(&QUEUE);
+    let queue = (options.is_queued && spawn_writer()).then_some(&QUEUE);
     // It would complain of a failure where it failed, and panic there.
-    let written = tracing_subscriber::fmt::layer()
-        .with_writer(move || hide::Stderr(queue))
+    let stderr_layer = tracing_subscriber::fmt::layer()
+        .with_writer(move || redaction::RedactingStderr(queue))
         .log_internal_errors(false);
-    let written = match format {
-        LogFormat::Text => written.event_format(SeedForm(program.prefix)).boxed(),
-        LogFormat::Json => written.json().boxed(),
+    let stderr_layer = match format {
+        LogFormat::Text => stderr_layer
+            .event_format(TextLogFormatter(options.prefix))
+            .boxed(),
+        LogFormat::Json => stderr_layer.json().boxed(),
     };
-    let keep = LOG.get().map(|log| Keep(&log.ring));
+    let ring_layer = LOG.get().map(|log| RingBufferLayer(&log.ring));
     tracing_subscriber::registry()
         .with(filter)
-        .with(written)
-        .with(keep)
+        .with(stderr_layer)
+        .with(ring_layer)
         .init();
 }
 
@@ -114,23 +116,24 @@ pub fn dropped_lines() -> u64 {
 }
 
 /// The newest lines that were written, or the first ones after a place; none before [`init`].
-pub fn read(after: Option<Place>, lines: usize) -> Part {
+pub fn read(after: Option<LogCursor>, lines: usize) -> LogChunk {
     LOG.get()
-        .map_or_else(Part::default, |log| log.ring.read(after, lines))
+        .map_or_else(LogChunk::default, |log| log.ring.read(after, lines))
 }
 
 /// What is written at the moment: a level or a list of `target=level`.
 pub fn level() -> String {
-    LOG.get().map_or_else(String::new, |log| log.levels.now())
+    LOG.get()
+        .map_or_else(String::new, |log| log.levels.current())
 }
 
 /// Writes at another level from now on; an empty one is what the settings say. What holds then.
 ///
 /// # Errors
 /// It is neither a level nor a list of `target=level`.
-pub fn set_level(level: &str) -> Result<String, LevelError> {
+pub fn set_level(level: &str) -> Result<String, LogLevelError> {
     match LOG.get() {
         Some(log) => log.levels.set(level),
-        None => Err(LevelError::NotStarted),
+        None => Err(LogLevelError::NotStarted),
     }
 }

@@ -10,12 +10,12 @@ const MAX_QUEUED_BYTES: usize = 4 << 20;
 const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 
 pub struct LogQueue {
-    state: Mutex<State>,
+    state: Mutex<LogQueueState>,
     has_lines: Condvar,
     is_drained: Condvar,
 }
 
-struct State {
+struct LogQueueState {
     lines: Vec<u8>,
     is_writing: bool,
     dropped: u64,
@@ -24,7 +24,7 @@ struct State {
 impl LogQueue {
     pub const fn new() -> Self {
         Self {
-            state: Mutex::new(State {
+            state: Mutex::new(LogQueueState {
                 lines: Vec::new(),
                 is_writing: false,
                 dropped: 0,
@@ -34,7 +34,7 @@ impl LogQueue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LogQueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

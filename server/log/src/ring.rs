@@ -7,9 +7,9 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-use crate::FOREIGN;
-use crate::line::Text;
-use crate::place::{Part, Place};
+use crate::GATEWAY_OUTPUT_TARGET;
+use crate::cursor::{LogChunk, LogCursor};
+use crate::text_format::EventText;
 
 /// Lines that are kept of this program, and as many of another one that it runs: neither pushes the other's out.
 const MAX_LINES: usize = 2_000;
@@ -18,11 +18,11 @@ const MAX_LINE_BYTES: usize = 4_096;
 /// All lines of one program together.
 const MAX_BYTES: usize = 1 << 20;
 /// Source of what a supervised gateway wrote.
-const GATEWAY: &str = "KRAKEND";
+const GATEWAY_SOURCE: &str = "KRAKEND";
 
 /// One line that was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct BufferedLogLine {
     /// UTC milliseconds since 1970.
     pub time_ms: u64,
     /// `ERROR`, `WARN`, `INFO` or `DEBUG`.
@@ -33,29 +33,29 @@ pub struct Line {
 }
 
 /// The newest lines.
-pub struct Ring {
+pub struct LogRingBuffer {
     name: &'static str,
     /// Nanoseconds since 1970 at its begin: no other run of the program has the same.
-    run: u64,
-    kept: Mutex<Kept>,
+    run_id: u64,
+    state: Mutex<RingBufferState>,
 }
 
 #[derive(Default)]
-struct Kept {
-    own: Queue,
-    gateway: Queue,
+struct RingBufferState {
+    own: BoundedLineQueue,
+    gateway: BoundedLineQueue,
     /// Lines that were written so far: each has its number.
-    written: u64,
+    line_count: u64,
 }
 
 #[derive(Default)]
-struct Queue {
-    lines: VecDeque<(u64, Line)>,
+struct BoundedLineQueue {
+    lines: VecDeque<(u64, BufferedLogLine)>,
     bytes: usize,
 }
 
-impl Queue {
-    fn push(&mut self, number: u64, line: Line) {
+impl BoundedLineQueue {
+    fn push(&mut self, number: u64, line: BufferedLogLine) {
         self.bytes += line.message.len();
         self.lines.push_back((number, line));
         while self.lines.len() > MAX_LINES || self.bytes > MAX_BYTES {
@@ -66,103 +66,107 @@ impl Queue {
         }
     }
 
-    fn since(&self, number: u64) -> Iter<'_, (u64, Line)> {
-        let begin = self.lines.partition_point(|(it, _)| *it < number);
-        self.lines.range(begin..)
+    fn since(&self, number: u64) -> Iter<'_, (u64, BufferedLogLine)> {
+        let start = self.lines.partition_point(|(it, _)| *it < number);
+        self.lines.range(start..)
     }
 
-    fn newest(&self, count: usize) -> Iter<'_, (u64, Line)> {
+    fn newest(&self, count: usize) -> Iter<'_, (u64, BufferedLogLine)> {
         self.lines.range(self.lines.len().saturating_sub(count)..)
     }
 }
 
-impl Ring {
+impl LogRingBuffer {
     pub fn new(name: &'static str) -> Self {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
         Self {
             name,
-            run: since.map_or(0, |since| since.as_nanos() as u64),
-            kept: Mutex::default(),
+            run_id: since_epoch.map_or(0, |since_epoch| since_epoch.as_nanos() as u64),
+            state: Mutex::default(),
         }
     }
 
     /// The newest lines, of which half are this program's if it has so many, or the first ones after a place. Who comes with a place of an earlier run has read nothing of this one.
-    pub fn read(&self, after: Option<Place>, lines: usize) -> Part {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn read(&self, after: Option<LogCursor>, lines: usize) -> LogChunk {
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let from = match after {
-            Some(place) if place.run == self.run => place.read.min(kept.written),
+            Some(cursor) if cursor.run_id == self.run_id => cursor.lines_read.min(state.line_count),
             _ => 0,
         };
-        let (own, gateways) = match after {
-            Some(_) => (kept.own.since(from), kept.gateway.since(from)),
+        let (own, gateway) = match after {
+            Some(_) => (state.own.since(from), state.gateway.since(from)),
             None => {
-                let free = lines.saturating_sub(kept.gateway.lines.len());
-                let own = kept.own.lines.len().min(free.max(lines / 2));
-                (kept.own.newest(own), kept.gateway.newest(lines - own))
+                let free = lines.saturating_sub(state.gateway.lines.len());
+                let own = state.own.lines.len().min(free.max(lines / 2));
+                (state.own.newest(own), state.gateway.newest(lines - own))
             }
         };
-        let mut found: Vec<_> = own.chain(gateways).collect();
-        found.sort_unstable_by_key(|(number, _)| *number);
-        let is_all = found.len() <= lines;
-        found.truncate(lines);
-        let read = match found.last() {
-            Some((last, _)) if !is_all => last + 1,
-            None if !is_all => from,
-            _ => kept.written,
+        let mut selected: Vec<_> = own.chain(gateway).collect();
+        selected.sort_unstable_by_key(|(number, _)| *number);
+        let is_complete = selected.len() <= lines;
+        selected.truncate(lines);
+        let read = match selected.last() {
+            Some((last, _)) if !is_complete => last + 1,
+            None if !is_complete => from,
+            _ => state.line_count,
         };
         let missed = match after {
-            Some(_) => read - from - found.len() as u64,
+            Some(_) => read - from - selected.len() as u64,
             None => 0,
         };
-        Part {
-            place: Place {
-                run: self.run,
-                read,
+        LogChunk {
+            cursor: LogCursor {
+                run_id: self.run_id,
+                lines_read: read,
             },
             missed,
-            lines: found.into_iter().map(|(_, line)| line.clone()).collect(),
+            lines: selected.into_iter().map(|(_, line)| line.clone()).collect(),
         }
     }
 
-    fn push(&self, mut line: Line) {
+    fn push(&self, mut line: BufferedLogLine) {
         if line.message.len() > MAX_LINE_BYTES {
             let end = (0..=MAX_LINE_BYTES)
                 .rev()
-                .find(|at| line.message.is_char_boundary(*at));
+                .find(|index| line.message.is_char_boundary(*index));
             line.message.truncate(end.unwrap_or(0));
         }
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let number = kept.written;
-        kept.written += 1;
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = state.line_count;
+        state.line_count += 1;
         match line.source {
-            GATEWAY => kept.gateway.push(number, line),
-            _ => kept.own.push(number, line),
+            GATEWAY_SOURCE => state.gateway.push(number, line),
+            _ => state.own.push(number, line),
         }
     }
 }
 
 /// Keeps what passes the filter.
-pub struct Keep(pub &'static Ring);
+pub struct RingBufferLayer(pub &'static LogRingBuffer);
 
-impl<S: Subscriber> Layer<S> for Keep {
+impl<S: Subscriber> Layer<S> for RingBufferLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
-        let foreign = metadata.target() == FOREIGN;
-        let message = crate::hidden(&Text::of(event).to_string()).into_owned();
+        let is_from_gateway = metadata.target() == GATEWAY_OUTPUT_TARGET;
+        let message = crate::redact(&EventText::from_event(event).to_string()).into_owned();
         // KrakenD's access log would push everything else out within seconds.
-        if foreign && message.starts_with("[GIN]") {
+        if is_from_gateway && message.starts_with("[GIN]") {
             return;
         }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        self.0.push(Line {
-            time_ms: since.map_or(0, |since| since.as_millis() as u64),
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+        self.0.push(BufferedLogLine {
+            time_ms: since_epoch.map_or(0, |since_epoch| since_epoch.as_millis() as u64),
             level: match *metadata.level() {
                 Level::ERROR => "ERROR",
                 Level::WARN => "WARN",
                 Level::INFO => "INFO",
                 _ => "DEBUG",
             },
-            source: if foreign { GATEWAY } else { self.0.name },
+            source: if is_from_gateway {
+                GATEWAY_SOURCE
+            } else {
+                self.0.name
+            },
             message,
         });
     }
@@ -172,8 +176,8 @@ impl<S: Subscriber> Layer<S> for Keep {
 mod tests {
     use super::*;
 
-    fn line(message: String) -> Line {
-        Line {
+    fn line(message: String) -> BufferedLogLine {
+        BufferedLogLine {
             time_ms: 1,
             level: "INFO",
             source: "x",
@@ -183,7 +187,7 @@ mod tests {
 
     #[test]
     fn the_newest_lines_are_kept_within_a_number_and_a_size() {
-        let ring = Ring::new("x");
+        let ring = LogRingBuffer::new("x");
         for number in 0..MAX_LINES + 5 {
             ring.push(line(number.to_string()));
         }
@@ -204,39 +208,39 @@ mod tests {
 
     #[test]
     fn a_reader_gets_every_line_once_and_is_told_of_those_that_it_came_too_late_for() {
-        let ring = Ring::new("x");
+        let ring = LogRingBuffer::new("x");
         let write = |numbers: std::ops::Range<usize>| {
             numbers.for_each(|number| ring.push(line(number.to_string())));
         };
         write(0..10);
-        let mut place = ring.read(None, 3).place;
+        let mut cursor = ring.read(None, 3).cursor;
         write(10..15);
         let mut read = Vec::new();
         loop {
-            let part = ring.read(Some(place), 2);
-            assert_eq!(part.missed, 0);
-            place = part.place;
-            match part.lines.is_empty() {
+            let chunk = ring.read(Some(cursor), 2);
+            assert_eq!(chunk.missed, 0);
+            cursor = chunk.cursor;
+            match chunk.lines.is_empty() {
                 true => break,
-                false => read.extend(part.lines.into_iter().map(|line| line.message)),
+                false => read.extend(chunk.lines.into_iter().map(|line| line.message)),
             }
         }
         assert_eq!(read, ["10", "11", "12", "13", "14"]);
         write(0..MAX_LINES + 7);
-        let late = ring.read(Some(place), 1);
+        let late = ring.read(Some(cursor), 1);
         assert_eq!((late.missed, late.lines[0].message.as_str()), (7, "7"));
-        assert_eq!(ring.read(Some(late.place), 1).missed, 0);
+        assert_eq!(ring.read(Some(late.cursor), 1).missed, 0);
     }
 
     #[test]
     fn a_gateway_that_writes_much_pushes_out_nothing_of_the_program_that_runs_it() {
-        let ring = Ring::new("x");
-        let gateways = |number: usize| Line {
-            source: GATEWAY,
+        let ring = LogRingBuffer::new("x");
+        let gateway_line = |number: usize| BufferedLogLine {
+            source: GATEWAY_SOURCE,
             ..line(number.to_string())
         };
         ring.push(line("version 1 is received".into()));
-        (0..MAX_LINES * 2).for_each(|number| ring.push(gateways(number)));
+        (0..MAX_LINES * 2).for_each(|number| ring.push(gateway_line(number)));
         let all = ring.read(None, usize::MAX).lines;
         assert_eq!(all.len(), MAX_LINES + 1);
         assert_eq!(all[0].message, "version 1 is received");
@@ -249,14 +253,17 @@ mod tests {
     }
 
     #[test]
-    fn who_followed_the_run_before_reads_this_one_from_its_begin() {
-        let ring = Ring::new("x");
+    fn a_cursor_from_an_earlier_run_reads_this_run_from_the_start() {
+        let ring = LogRingBuffer::new("x");
         ring.push(line("the first".into()));
-        let before = Place { run: 1, read: 500 };
-        assert_eq!(ring.read(Some(before), 9).lines.len(), 1);
-        let text = ring.read(None, 9).place.to_string();
-        let place: Place = text.parse().expect("its own text");
-        assert!(ring.read(Some(place), 9).lines.is_empty());
-        assert!("7".parse::<Place>().is_err() && "7.x".parse::<Place>().is_err());
+        let previous_run = LogCursor {
+            run_id: 1,
+            lines_read: 500,
+        };
+        assert_eq!(ring.read(Some(previous_run), 9).lines.len(), 1);
+        let text = ring.read(None, 9).cursor.to_string();
+        let cursor: LogCursor = text.parse().expect("its own text");
+        assert!(ring.read(Some(cursor), 9).lines.is_empty());
+        assert!("7".parse::<LogCursor>().is_err() && "7.x".parse::<LogCursor>().is_err());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{io::ErrorKind, path::Path};
 
-use krakend_proto::private;
+use krakend_proto::private_files;
 
 /// What this program keeps there.
 const OURS: [&str; 19] = [
@@ -31,9 +31,9 @@ const OURS: [&str; 19] = [
 /// closed as well.
 pub fn keep_private(dir: &Path) {
     // Whoever needs it says why it cannot be made.
-    let _ = private::make_dir(dir);
-    private::by_default();
-    match private::mend(dir, &OURS) {
+    let _ = private_files::create_dir(dir);
+    private_files::set_umask();
+    match private_files::restrict_permissions(dir, &OURS) {
         Err(error) if error.kind() != ErrorKind::NotFound => tracing::warn!(
             "other accounts may read what is in {}: {error}",
             dir.display()

@@ -10,7 +10,7 @@ use krakend_proto::{
     join::{JoinRole, JoinToken, connect, enrolment_tls},
     node::{EnrollManagerRequest, EnrollManagerResponse},
 };
-use krakend_settings::{one_word, read_token};
+use krakend_settings::{read_token, strip_whitespace};
 use krakend_storage::write_atomic;
 use tonic::Code;
 use zeroize::Zeroizing;
@@ -70,7 +70,7 @@ pub(crate) fn token(path: &Path) -> anyhow::Result<JoinToken> {
             (secret.text, path.display().to_string())
         }
     };
-    let token = JoinToken::parse(&one_word(&text));
+    let token = JoinToken::parse(&strip_whitespace(&text));
     let token = token.map_err(|error| wrong(format!("in {place} is none: {error}")))?;
     match token.role {
         JoinRole::Manager => Ok(token),

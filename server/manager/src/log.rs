@@ -1,9 +1,9 @@
 //! This program's log lines: `CM  2017/02/13 - 18:18:23.290 ▶ INFO message`.
 
 pub use krakend_log::LogFormat;
-use krakend_log::Program;
+use krakend_log::LoggerOptions;
 
-const MANAGER: Program = Program {
+const MANAGER: LoggerOptions = LoggerOptions {
     prefix: "CM ",
     name: "krakend-cluster-manager",
     directives: own,

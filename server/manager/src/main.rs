@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use krakend_cluster_manager::{app, cli, exit, log, settings};
-use krakend_log::{console, tell};
+use krakend_log::{console, print_stderr};
 
 /// A manager makes and drops many small values on several threads; the system's allocator takes a third of its time.
 #[global_allocator]
@@ -45,20 +45,20 @@ fn start_again() -> ExitCode {
 /// Each reason on a line of its own.
 fn refuse(reasons: &str) -> ExitCode {
     for reason in reasons.lines() {
-        tell!("krakend-cluster-manager: {reason}");
+        print_stderr!("krakend-cluster-manager: {reason}");
     }
     ExitCode::from(EXIT_SETTINGS)
 }
 
 fn check(settings: &settings::Settings) -> ExitCode {
     for warning in &settings.warnings {
-        tell!("krakend-cluster-manager: warning: {warning}");
+        print_stderr!("krakend-cluster-manager: warning: {warning}");
     }
     match app::check_files(settings).join("\n") {
-        wrong if wrong.is_empty() => match console::say("the settings are valid") {
+        wrong if wrong.is_empty() => match console::print_line("the settings are valid") {
             Ok(_) => ExitCode::SUCCESS,
             Err(error) => {
-                tell!("krakend-cluster-manager: {error}");
+                print_stderr!("krakend-cluster-manager: {error}");
                 ExitCode::FAILURE
             }
         },
@@ -89,7 +89,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            tell!("krakend-cluster-manager: the runtime cannot start: {error}");
+            print_stderr!("krakend-cluster-manager: the runtime cannot start: {error}");
             return ExitCode::FAILURE;
         }
     };

@@ -6,12 +6,12 @@ use std::{
 };
 
 use krakend_raft::ManagerNode;
-use krakend_settings::{Found, Sources, host_and_port, list, listen_address};
+use krakend_settings::{SettingsDiagnostics, SettingsSources, host_and_port, list, listen_address};
 use serde::Deserialize;
 
 use crate::log::LogFormat;
 
-pub use krakend_settings::{SettingsError, WrongSettings};
+pub use krakend_settings::{InvalidSettingsError, SettingsError};
 
 mod backups;
 mod fleet_files;
@@ -29,7 +29,7 @@ pub use influx::InfluxSettings;
 pub use partial::Partial;
 pub use proxies::Network;
 
-const SOURCES: Sources = Sources {
+const SOURCES: SettingsSources = SettingsSources {
     program: "krakend-cluster-manager",
     prefix: "KRAKEND_CM_",
     file: "/etc/krakend/cluster-manager.yml",
@@ -138,8 +138,8 @@ impl Settings {
         flags: Partial,
         environment: impl IntoIterator<Item = (String, String)>,
         file: Option<&Path>,
-    ) -> Result<Self, WrongSettings> {
-        let mut found = Found::default();
+    ) -> Result<Self, InvalidSettingsError> {
+        let mut found = SettingsDiagnostics::default();
         let from_file = SOURCES.read_file(file, &mut found);
         let from_environment = SOURCES.read_environment(environment, &mut found);
         let given = flags.or(from_environment).or(from_file);
@@ -157,15 +157,15 @@ impl Settings {
 
 impl Partial {
     /// What cannot hold is found, and something stands in for it.
-    fn resolve(self, found: &mut Found) -> Settings {
+    fn resolve(self, found: &mut SettingsDiagnostics) -> Settings {
         let host_name = gethostname::gethostname().to_string_lossy().into_owned();
         let listen = self.listen.clone().filter(|it| !it.trim().is_empty());
-        let listen = listen.map(|it| found.take(host("listen", &it)));
+        let listen = listen.map(|it| found.value_or_default(host("listen", &it)));
         let listen = listen.unwrap_or_else(every_address);
         let mut port = |key, given: Option<String>, usual: u16| match given {
             Some(given) => {
                 let address = listen_address(&given, &listen, usual);
-                found.take(address.map_err(|reason| wrong(key, &given, reason)))
+                found.value_or_default(address.map_err(|reason| wrong(key, &given, reason)))
             }
             None => format!("{listen}:{usual}"),
         };
@@ -182,7 +182,7 @@ impl Partial {
         let advertise = self.advertise.clone().filter(|it| !it.trim().is_empty());
         let advertises_host_name = advertise.is_none() && every;
         let advertise = match advertise {
-            Some(given) => found.take(host("advertise", &given)),
+            Some(given) => found.value_or_default(host("advertise", &given)),
             None if every => host_name.clone(),
             None => listen,
         };
@@ -192,9 +192,9 @@ impl Partial {
         let peers = addresses("peers", self.peers.as_deref(), MANAGER_PORT, found);
         let join = addresses("join", self.join.as_deref(), NODE_PORT, found);
         let bootstrap_expect = self.bootstrap_expect.unwrap_or(1);
-        found.take(check_group(bootstrap_expect, &peers, &join));
+        found.value_or_default(check_group(bootstrap_expect, &peers, &join));
         let log_level = self.log_level.as_deref().unwrap_or("info");
-        let level = krakend_log::read_level(log_level);
+        let level = krakend_log::parse_level(log_level);
         let level = level.map_err(|error| wrong("log_level", log_level, error.advice()));
         Settings {
             name: (self.name.clone())
@@ -222,13 +222,14 @@ impl Partial {
             secret_file: (self.secret_file.clone())
                 .unwrap_or_else(|| data_dir.join("group-secret")),
             data_dir,
-            https: found.take(https::resolve(&self)),
-            trusted_proxies: found.take(proxies::resolve(self.trusted_proxies.as_deref())),
+            https: found.value_or_default(https::resolve(&self)),
+            trusted_proxies: found
+                .value_or_default(proxies::resolve(self.trusted_proxies.as_deref())),
             grace_ms: self.grace_s.unwrap_or(60).saturating_mul(1000),
             reap_ms: self.reap_s.unwrap_or(259_200).saturating_mul(1000),
             lease_ms: self.lease_s.unwrap_or(604_800).saturating_mul(1000),
-            certificate_life_ms: found.take(certificate_life(self.certificate_life_s)),
-            backups: found.take(backups::resolve(&self)),
+            certificate_life_ms: found.value_or_default(certificate_life(self.certificate_life_s)),
+            backups: found.value_or_default(backups::resolve(&self)),
             statistics_max_bytes: self
                 .statistics_max_bytes
                 .unwrap_or(krakend_domain::DEFAULT_STATISTICS_BYTES)
@@ -237,10 +238,10 @@ impl Partial {
                 .keep_versions
                 .unwrap_or(krakend_domain::DEFAULT_KEEP_VERSIONS)
                 .max(krakend_domain::MIN_KEEP_VERSIONS),
-            influx: found.take(influx::resolve(&self)),
-            health: found.take(health::resolve(&self)),
-            max_document_bytes: found.take(document_bytes(self.max_document_bytes)),
-            snapshots: found.take(snapshots::resolve(&self)),
+            influx: found.value_or_default(influx::resolve(&self)),
+            health: found.value_or_default(health::resolve(&self)),
+            max_document_bytes: found.value_or_default(document_bytes(self.max_document_bytes)),
+            snapshots: found.value_or_default(snapshots::resolve(&self)),
             disk_reserve_bytes: self.disk_reserve_bytes,
             join_secret_files: fleet_files::resolve(
                 "join_secret_file",
@@ -260,7 +261,7 @@ impl Partial {
             timers: self.timers.unwrap_or_default(),
             metrics_open: self.metrics_open.unwrap_or(false),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
-            log_level: found.take(level),
+            log_level: found.value_or_default(level),
             warnings: Vec::new(),
         }
     }
@@ -280,12 +281,12 @@ fn addresses(
     key: &'static str,
     given: Option<&[String]>,
     usual_port: u16,
-    found: &mut Found,
+    found: &mut SettingsDiagnostics,
 ) -> Vec<String> {
-    let given = list(given.unwrap_or_default()).into_iter();
+    let given = parse_list(given.unwrap_or_default()).into_iter();
     let addresses = given.map(|given| {
         let address = host_and_port(&given, usual_port);
-        found.take(address.map_err(|reason| wrong(key, &given, reason)))
+        found.value_or_default(address.map_err(|reason| wrong(key, &given, reason)))
     });
     addresses.collect()
 }

@@ -7,7 +7,7 @@ use krakend_domain::FleetName;
 use krakend_proto::{
     join::SERVER_NAME,
     manager::{Envelope, Handshake, manager_peer_client::ManagerPeerClient},
-    tls::{Callers, LiveTls, TlsMaterial, TrustedTime},
+    tls::{ClientAuthMode, ReloadableTls, TlsMaterial, TrustedTime},
 };
 use krakend_raft::{GroupConfig, GroupHandle, ManagerNode, PeerVerify};
 use rcgen::{CertificateParams, KeyPair};
@@ -49,7 +49,8 @@ async fn serve() -> Port {
         chain_pem: leaf.chain_pem,
         key_pem: leaf.key_pem,
     };
-    let tls = LiveTls::new(&material, Callers::Certified, TrustedTime::unknown()).expect("usable");
+    let tls = ReloadableTls::new(&material, ClientAuthMode::Required, TrustedTime::unknown())
+        .expect("usable");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let config = GroupConfig::new(dir.path().join("data"), ManagerNode::default());

@@ -11,7 +11,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use axum::serve::{IncomingStream, Listener};
-use krakend_proto::guests::{Attended, Guest, Guests};
+use krakend_proto::connection_limit::{ConnectionLimiter, ConnectionSlot, LimitedStream};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::status::StatusBoard;
@@ -45,7 +45,7 @@ pub async fn start(listen: SocketAddr, board: Arc<StatusBoard>) -> Result<Socket
         )
         .layer(middleware::from_fn(attend))
         .with_state(board);
-    let door = Door(listener, Guests::by_open_files());
+    let door = Door(listener, ConnectionLimiter::from_open_file_limit());
     let service = router.into_make_service_with_connect_info::<Peer>();
     tokio::spawn(async move {
         if let Err(error) = axum::serve(door, service).await {
@@ -56,15 +56,15 @@ pub async fn start(listen: SocketAddr, board: Arc<StatusBoard>) -> Result<Socket
 }
 
 /// Connections that ask for nothing end, and give way to others before.
-struct Door(TcpListener, Guests);
+struct Door(TcpListener, ConnectionLimiter);
 
 impl Listener for Door {
-    type Io = Attended<TcpStream>;
+    type Io = LimitedStream<TcpStream>;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         let (stream, address) = Listener::accept(&mut self.0).await;
-        (Attended::new(stream, self.1.enter()), address)
+        (LimitedStream::new(stream, self.1.admit()), address)
     }
 
     fn local_addr(&self) -> std::io::Result<SocketAddr> {
@@ -73,16 +73,16 @@ impl Listener for Door {
 }
 
 #[derive(Clone)]
-struct Peer(Arc<Guest>);
+struct Peer(Arc<ConnectionSlot>);
 
 impl Connected<IncomingStream<'_, Door>> for Peer {
     fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
-        Self(stream.io().guest().clone())
+        Self(stream.io().slot().clone())
     }
 }
 
 async fn attend(ConnectInfo(peer): ConnectInfo<Peer>, request: Request, next: Next) -> Response {
-    let _asking = peer.0.asks();
+    let _asking = peer.0.begin_request();
     next.run(request).await
 }
 

@@ -434,7 +434,7 @@ impl Applier {
             number: wanted.number,
             digest: wanted.digest.0.to_vec().into(),
             rendered_digest: Default::default(),
-            refusal: krakend_log::hidden(&text).into_owned(),
+            refusal: krakend_log::redact(&text).into_owned(),
         }));
     }
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use krakend_bundle::files::StoredSources;
 use krakend_bundle::{
-    FileRef, Given, Kind, Layout, Machine, Manifest, NodeRendering, Reference, Resolved, Spec,
-    TemplateRecord, is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
+    BundleManifest, FileRef, NodeEnvironment, NodeRendering, ReferenceKind, ResolvedDocument,
+    TemplateLayout, TemplateRecord, TestSpec, VariableReference, VariableValue,
+    is_reserved_variable, is_secret_variable, is_trivial_value, resolve,
 };
 use krakend_gateway::Finding;
 use krakend_proto::node::node_service_client::NodeServiceClient;
@@ -38,7 +39,7 @@ pub struct Ready {
     /// Of a version that this node rendered because `FC_ENABLE` is set.
     flexible: Option<Arc<flexible::Output>>,
     /// Of a bundle.
-    resolved: Option<Arc<Resolved>>,
+    resolved: Option<Arc<ResolvedDocument>>,
     /// Protections that this node's values leave without effect, and that the publisher has not accepted.
     ineffective: Arc<[Finding]>,
 }
@@ -75,7 +76,7 @@ impl Ready {
     /// Why there is no such document.
     pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, String> {
         if let Some(resolved) = &self.resolved {
-            edited = resolved.put_back(&edited)?;
+            edited = resolved.restore_references(&edited)?;
         }
         let Some(output) = &self.flexible else {
             return Ok(edited);
@@ -116,7 +117,7 @@ impl Bundles {
 
     fn read(&self, name: &str, file: &FileRef) -> Option<Vec<u8>> {
         let content = disk::read(&self.place(name, file)).ok()??;
-        (FileRef::of(&content) == *file).then_some(content)
+        (FileRef::from_content(&content) == *file).then_some(content)
     }
 
     /// Downloads the files that are not here, or are damaged.
@@ -125,8 +126,11 @@ impl Bundles {
         manager: &NodeServiceClient<Channel>,
         document: &[u8],
     ) -> Result<(), DownloadError> {
-        let manifest = Manifest::of(document).ok().flatten().unwrap_or_default();
-        for (name, file) in manifest.needed() {
+        let manifest = BundleManifest::from_document(document)
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        for (name, file) in manifest.files_for_nodes() {
             let Some(digest) = file
                 .sha256
                 .parse()
@@ -150,7 +154,7 @@ impl Bundles {
 
     /// Fills the document in with the values as they are at this moment.
     pub fn ready(&self, document: &Arc<Vec<u8>>) -> Result<Ready, Refusal> {
-        let manifest = Manifest::of(document).map_err(refusal)?;
+        let manifest = BundleManifest::from_document(document).map_err(refusal)?;
         let record = manifest.as_ref().and_then(|it| self.template_record(it));
         // The text of a rendered template is final, as it is for KrakenD.
         let is_rendered = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
@@ -207,7 +211,7 @@ impl Bundles {
     }
 
     /// `None` for a version that is no template, and for one that release 0.1 published or fetched.
-    fn template_record(&self, manifest: &Manifest) -> Option<TemplateRecord> {
+    fn template_record(&self, manifest: &BundleManifest) -> Option<TemplateRecord> {
         let file = manifest.sources.get(TemplateRecord::FILE)?;
         serde_json::from_slice(&self.read(TemplateRecord::FILE, file)?).ok()
     }
@@ -220,10 +224,10 @@ impl Bundles {
     /// With `FC_ENABLE` in its environment, KrakenD renders whatever file it is given. The node does that for both gateways.
     fn render_plain(&self, document: &[u8]) -> Result<Option<Arc<flexible::Output>>, Refusal> {
         let text = std::str::from_utf8(document).unwrap_or_default();
-        if !Layout::is_enabled() || !text.contains("{{") {
+        if !TemplateLayout::is_enabled() || !text.contains("{{") {
             return Ok(None);
         }
-        let layout = Layout::from_environment("krakend.json");
+        let layout = TemplateLayout::from_environment("krakend.json");
         let output = disk::aside(|| flexible::render(&layout, text, self.krakend_bin.as_deref()));
         let output =
             output.map_err(|error| refusal(format!("FC_ENABLE is set on this node: {error}")))?;
@@ -237,9 +241,9 @@ impl Bundles {
     fn render_sources(
         &self,
         preview: &[u8],
-        manifest: &Manifest,
+        manifest: &BundleManifest,
         rendering: &NodeRendering,
-    ) -> Result<Resolved, Refusal> {
+    ) -> Result<ResolvedDocument, Refusal> {
         let sources = manifest.sources.iter();
         let sources = sources.map(|(name, file)| Ok((name.clone(), self.require(name, file)?)));
         let sources = StoredSources(sources.collect::<Result<_, Refusal>>()?);
@@ -247,21 +251,26 @@ impl Bundles {
         Ok(hide_secrets(resolved.map_err(refusal)?, manifest))
     }
 
-    fn fill(&self, text: &[u8], manifest: &Manifest) -> Result<Resolved, Refusal> {
+    fn fill(&self, text: &[u8], manifest: &BundleManifest) -> Result<ResolvedDocument, Refusal> {
         let resolved = disk::aside(|| resolve(text, manifest, self)).map_err(refusal)?;
         Ok(hide_secrets(resolved, manifest))
     }
 
     /// The version's specs, by name. They may name variables and secrets as its document does.
-    pub fn specs(&self, document: &[u8]) -> Result<Vec<(String, Spec)>, Refusal> {
-        let manifest = Manifest::of(document).map_err(refusal)?.unwrap_or_default();
+    pub fn specs(&self, document: &[u8]) -> Result<Vec<(String, TestSpec)>, Refusal> {
+        let manifest = BundleManifest::from_document(document)
+            .map_err(refusal)?
+            .unwrap_or_default();
         let specs = manifest.specs.iter().map(|(name, file)| {
             let named = |why: String| refusal(format!("{name}: {why}"));
             let text = self
                 .read(name, file)
                 .ok_or_else(|| named("this node's copy is damaged".into()))?;
             let filled = self.fill(&text, &manifest).map_err(|it| named(it.text))?;
-            Ok((name.clone(), Spec::read(&filled.document).map_err(named)?))
+            Ok((
+                name.clone(),
+                TestSpec::parse(&filled.document).map_err(named)?,
+            ))
         });
         specs.collect()
     }
@@ -271,9 +280,13 @@ impl Bundles {
         let mut kept = BTreeSet::new();
         for manifest in documents
             .into_iter()
-            .filter_map(|it| Manifest::of(it).ok()?)
+            .filter_map(|it| BundleManifest::from_document(it).ok()?)
         {
-            kept.extend(manifest.needed().map(|(name, file)| self.place(name, file)));
+            kept.extend(
+                manifest
+                    .files_for_nodes()
+                    .map(|(name, file)| self.place(name, file)),
+            );
         }
         let entries = disk::aside(|| std::fs::read_dir(&self.directory).map(Vec::from_iter));
         for entry in entries
@@ -289,12 +302,12 @@ impl Bundles {
 }
 
 /// Keeps the filled-in values out of log lines, refusals and digests.
-fn hide_secrets(resolved: Resolved, manifest: &Manifest) -> Resolved {
+fn hide_secrets(resolved: ResolvedDocument, manifest: &BundleManifest) -> ResolvedDocument {
     if manifest.variables.is_some() || manifest.render.is_some() {
         conceal::enable();
     }
     for (secret, reference) in &resolved.secrets {
-        krakend_log::hide(secret, reference);
+        krakend_log::register_secret(secret, reference);
     }
     resolved
 }
@@ -316,12 +329,12 @@ fn value_in(file: &Path) -> Result<Option<String>, String> {
     }
 }
 
-impl Machine for Bundles {
+impl NodeEnvironment for Bundles {
     /// `service.yml`, which is no place for secrets; then the directory, whose files all count as secrets; then the environment.
-    fn value(&self, reference: &Reference<'_>) -> Result<Option<Given>, String> {
-        let (name, is_secret) = (reference.name, reference.kind == Kind::Secret);
+    fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String> {
+        let (name, is_secret) = (reference.name, reference.kind == ReferenceKind::Secret);
         if let Some(value) = self.variables.get(name).filter(|_| !is_secret) {
-            return Ok(Some(Given {
+            return Ok(Some(VariableValue {
                 value: value.clone(),
                 is_secret,
             }));
@@ -331,13 +344,13 @@ impl Machine for Bundles {
             .as_ref()
             .map(|dir| value_in(&dir.join(name)));
         if let Some(value) = in_file.transpose()?.flatten() {
-            return Ok(Some(Given {
+            return Ok(Some(VariableValue {
                 is_secret: !is_trivial_value(&value),
                 value,
             }));
         }
         let value = self.environment(name).filter(|it| !it.is_empty());
-        Ok(value.map(|value| Given {
+        Ok(value.map(|value| VariableValue {
             is_secret: (is_secret || is_secret_variable(name)) && !is_trivial_value(&value),
             value,
         }))

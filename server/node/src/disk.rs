@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
-use krakend_proto::private;
+use krakend_proto::private_files;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// A file or directory that could not be used.
@@ -116,7 +116,7 @@ pub fn make_directory(path: &Path) -> Result<(), DiskError> {
     if path.is_dir() {
         return Ok(());
     }
-    aside(|| private::make_dir(path)).map_err(DiskError::at(path))
+    aside(|| private_files::create_dir(path)).map_err(DiskError::at(path))
 }
 
 /// Disks that hang, for tests: each is a directory, and nothing is written below it before it is let go.

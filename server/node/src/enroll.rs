@@ -6,13 +6,13 @@ use std::time::Duration;
 use krakend_domain::NodeId;
 use krakend_proto::join::{DiscoverError, discover};
 use krakend_proto::node::{EnrollRequest, EnrollResponse};
-use krakend_proto::{FieldError, uuid_from};
+use krakend_proto::{FieldLengthError, uuid_from};
 use rcgen::{CertificateParams, KeyPair};
 use zeroize::Zeroizing;
 
 use crate::join_token::Credential;
 use crate::store::{Enrolled, GossipKeys, Store, StoreError, new_key_file};
-use crate::trust::{ConnectError, TlsError, connect, enrolment_tls};
+use crate::trust::{ConnectError, TlsSetupError, connect, enrolment_tls};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -24,7 +24,7 @@ pub enum EnrollError {
     #[error(transparent)]
     Discover(#[from] DiscoverError),
     #[error(transparent)]
-    Trust(#[from] TlsError),
+    Trust(#[from] TlsSetupError),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("cannot generate the node's key: {0}")]
@@ -34,7 +34,7 @@ pub enum EnrollError {
     #[error("the manager at {0} did not answer the enrolment in time")]
     Silent(String),
     #[error(transparent)]
-    Field(#[from] FieldError),
+    Field(#[from] FieldLengthError),
     #[error("the enrolment's answer has no usable {0}")]
     Answer(&'static str),
 }

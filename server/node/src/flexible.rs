@@ -8,8 +8,8 @@ use std::path::Path;
 use krakend_bundle::files::WorkingDirectory;
 use krakend_bundle::krakend::{RenderError, find_krakend, render_in_place};
 use krakend_bundle::{
-    Flexible, FlexibleError, Gap, Layout, RenderOptions, Variable, VariableUse, is_secret_variable,
-    is_trivial_value,
+    FlexibleConfig, FlexibleConfigError, MissingInput, RenderOptions, TemplateLayout,
+    TemplateVariable, VariableUse, is_secret_variable, is_trivial_value,
 };
 
 use crate::conceal;
@@ -31,7 +31,7 @@ pub(crate) const CREDENTIALS: [&str; 7] = [
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TemplateError {
     #[error(transparent)]
-    Flexible(#[from] FlexibleError),
+    Flexible(#[from] FlexibleConfigError),
     #[error("KrakenD cannot render it: {0}")]
     Krakend(#[from] RenderError),
 }
@@ -42,7 +42,7 @@ pub(crate) struct Output {
     pub text: String,
     /// The template failed, and `text` is the input, which KrakenD goes on with as well.
     pub is_raw: bool,
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<MissingInput>,
     pub warnings: Vec<String>,
     /// Each secret with the action that prints it.
     pub secrets: BTreeMap<String, String>,
@@ -75,7 +75,7 @@ impl Output {
 
 /// Renders `text`, the layout's main file. Functions that only a real KrakenD has are handed to one, preferably `krakend`. Blocks.
 pub(crate) fn render(
-    layout: &Layout,
+    layout: &TemplateLayout,
     text: &str,
     krakend: Option<&Path>,
 ) -> Result<Output, TemplateError> {
@@ -111,13 +111,13 @@ pub(crate) fn render(
         conceal::enable();
     }
     for (secret, stand_in) in &output.secrets {
-        krakend_log::hide(secret, stand_in);
+        krakend_log::register_secret(secret, stand_in);
     }
     Ok(output)
 }
 
-fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
-    let flexible = Flexible::load(layout, text, &WorkingDirectory)?;
+fn render_here(layout: &TemplateLayout, text: &str) -> Result<Output, FlexibleConfigError> {
+    let flexible = FlexibleConfig::load(layout, text, &WorkingDirectory)?;
     let uses = flexible.variable_uses();
     let (mut unset, mut values) = (Vec::new(), Vec::new());
     let mut variables = |name: &str| {
@@ -130,9 +130,9 @@ fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
         values.extend(value.clone());
         match value.unwrap_or_default() {
             value if is_secret_variable(name) && !is_trivial_value(&value) => {
-                Variable::Secret(value)
+                TemplateVariable::Secret(value)
             }
-            value => Variable::Plain(value),
+            value => TemplateVariable::Plain(value),
         }
     };
     let rendered = flexible.render(&WorkingDirectory, &mut variables, &RenderOptions::default())?;
@@ -142,7 +142,7 @@ fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
         text: rendered.text,
         is_raw: false,
         values,
-        gaps: rendered.gaps,
+        gaps: rendered.missing_inputs,
         warnings: unset
             .map(|name| {
                 format!("the variable {name} is not set, so the template prints nothing for it")
@@ -154,8 +154,8 @@ fn render_here(layout: &Layout, text: &str) -> Result<Output, FlexibleError> {
     })
 }
 
-fn is_document(layout: &Layout, text: &str) -> bool {
-    let format = krakend_document::Format::of_path(&layout.main);
+fn is_document(layout: &TemplateLayout, text: &str) -> bool {
+    let format = krakend_document::ConfigFormat::from_path(&layout.main);
     format
         .parse(text)
         .is_ok_and(|document| document.is_object())

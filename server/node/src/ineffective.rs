@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use krakend_bundle::{has_reference, is_undecided};
+use krakend_bundle::{depends_on_node_values, has_reference};
 use krakend_gateway::{Finding, Strictness, examine_before_krakend};
 
 /// The ineffective protections of `document` that were not yet known when `published` was checked.
@@ -23,7 +23,8 @@ fn dropped(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> Vec<Finding>
     let findings = report.summary.into_iter().map(|kind| kind.first);
     findings
         .filter(|it| {
-            it.drops_protection && !is_undecided(&root, &it.pointer, it.code, is_filled_in)
+            it.drops_protection
+                && !depends_on_node_values(&root, &it.pointer, it.code, is_filled_in)
         })
         .collect()
 }
@@ -32,7 +33,7 @@ fn dropped(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> Vec<Finding>
 pub fn describe<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> String {
     const MAX_LISTED: usize = 20;
     let lines = findings.into_iter().take(MAX_LISTED).map(|finding| {
-        let message = krakend_log::hidden(&finding.message);
+        let message = krakend_log::redact(&finding.message);
         format!("with this node's variables, {message}")
     });
     lines.collect::<Vec<_>>().join("\n")

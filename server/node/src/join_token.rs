@@ -1,7 +1,7 @@
 //! The credential with which a node enrols: a join token, or its fleet's join secret.
 
 use krakend_proto::join::{JoinRole, JoinSecret, JoinToken, ShortSecretError};
-use krakend_settings::{SecretError, one_word, read_secret, read_token, secret_words};
+use krakend_settings::{SecretError, read_secret, read_token, split_secrets, strip_whitespace};
 
 use crate::disk;
 use crate::settings::Settings;
@@ -62,7 +62,7 @@ pub fn find(settings: &Settings) -> Result<Credential, JoinTokenError> {
         }
         (None, None) => return find_token(settings).map(Credential::Token),
     };
-    let secrets = secret_words(&text)
+    let secrets = split_secrets(&text)
         .into_iter()
         .map(|it| JoinSecret::new(&it));
     let secrets: Vec<_> = secrets.collect::<Result<_, _>>()?;
@@ -85,7 +85,7 @@ fn find_token(settings: &Settings) -> Result<JoinToken, JoinTokenError> {
 }
 
 fn parse(text: &str) -> Result<JoinToken, JoinTokenError> {
-    let token = JoinToken::parse(&one_word(text));
+    let token = JoinToken::parse(&strip_whitespace(text));
     let token = token.map_err(|error| JoinTokenError::Malformed(error.0))?;
     match token.role {
         JoinRole::Node => Ok(token),

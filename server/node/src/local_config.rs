@@ -7,10 +7,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use krakend_bundle::{Gap, Layout};
-use krakend_document::{Format, FormatError};
+use krakend_bundle::{MissingInput, TemplateLayout};
+use krakend_document::{ConfigFormat, FormatError};
 use krakend_gateway::{Report, Severity, Summary};
-use krakend_settings::TextError;
+use krakend_settings::TextEncodingError;
 
 use crate::flexible::{self, Substitutions, TemplateError};
 
@@ -23,7 +23,7 @@ pub(crate) enum LoadError {
     #[error(transparent)]
     Read(io::Error),
     #[error(transparent)]
-    Text(#[from] TextError),
+    Text(#[from] TextEncodingError),
     #[error(transparent)]
     Template(#[from] TemplateError),
     #[error("it is {0}")]
@@ -38,7 +38,7 @@ pub(crate) struct LocalConfig {
     pub document: Vec<u8>,
     /// The file as a version could hold it; `None` for a template that is not JSON itself.
     pub publishable: Option<Vec<u8>>,
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<MissingInput>,
     /// Present if rendering changed the file.
     pub substitutions: Option<Substitutions>,
     /// The error of a template that failed, so that the file is used as it is.
@@ -53,14 +53,15 @@ impl LocalConfig {
     pub fn load(path: &Path, krakend: Option<&Path>) -> Result<Self, LoadError> {
         let bytes = krakend_settings::read(path).map_err(LoadError::Read)?;
         let text = krakend_settings::decode(&bytes)?;
-        let layout = Layout::from_environment(path.to_string_lossy());
-        let output = Layout::is_enabled().then(|| flexible::render(&layout, &text, krakend));
+        let layout = TemplateLayout::from_environment(path.to_string_lossy());
+        let output =
+            TemplateLayout::is_enabled().then(|| flexible::render(&layout, &text, krakend));
         let output = output.transpose()?.unwrap_or_else(|| flexible::Output {
             text: text.clone(),
             is_raw: true,
             ..flexible::Output::default()
         });
-        let mut format = Format::of_path(path);
+        let mut format = ConfigFormat::from_path(path);
         if !output.is_raw {
             format = layout.format();
             layout
@@ -72,7 +73,10 @@ impl LocalConfig {
         let substitutions = is_rendered.then(|| output.substitutions(&text));
         let document = format.to_json(output.text)?;
         let publishable = if is_rendered {
-            Format::Json.parse(&text).is_ok().then(|| text.clone())
+            ConfigFormat::Json
+                .parse(&text)
+                .is_ok()
+                .then(|| text.clone())
         } else {
             Some(document.clone())
         };

@@ -1,9 +1,9 @@
 //! This program's log lines: `NODE 2017/02/13 - 18:18:23.290 ▶ INFO message`.
 
 pub use krakend_log::LogFormat;
-use krakend_log::Program;
+use krakend_log::LoggerOptions;
 
-const NODE: Program = Program {
+const NODE: LoggerOptions = LoggerOptions {
     prefix: "NODE",
     name: "krakend-node",
     directives,

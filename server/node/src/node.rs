@@ -56,7 +56,7 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
 }
 
 async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<()> {
-    krakend_proto::guests::raise_open_files();
+    krakend_proto::connection_limit::raise_open_file_limit();
     let mut signals = Signals::new()?;
     let hangups = signal(SignalKind::hangup())?;
     let notifier = Arc::new(notifier);

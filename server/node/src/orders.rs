@@ -2,7 +2,7 @@
 
 use krakend_domain::Digest;
 use krakend_proto::node::Desired;
-use krakend_proto::{FieldError, digest_from};
+use krakend_proto::{FieldLengthError, digest_from};
 
 use crate::runtime::EngineKind;
 use crate::store::{LastGood, Seen};
@@ -29,7 +29,7 @@ pub struct Wanted {
 }
 
 impl Order {
-    pub fn from_wire(desired: &Desired) -> Result<Self, FieldError> {
+    pub fn from_wire(desired: &Desired) -> Result<Self, FieldLengthError> {
         let version = match desired.number {
             0 => None,
             number => Some(Wanted {

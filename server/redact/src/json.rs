@@ -3,16 +3,17 @@
 use serde_json::{Map, Value};
 
 use super::{
-    Mark, is_placeholder,
-    looks::{is_odd, is_path, is_reference},
+    SecretReplacer,
+    heuristics::{is_key_file_path, is_reference, is_suspicious},
+    is_placeholder,
     names::{is_secret_name, may_name_secret},
-    text::{Looks, hide},
+    text::{SecretDetectionMode, redact},
 };
 
 /// Names that tell of a secret in a document only: elsewhere they are words. New Relic's key is a `license`.
-const DOCUMENT_NAMES: [&str; 3] = ["license", "pass", "pwd"];
+const DOCUMENT_SECRET_NAMES: [&str; 3] = ["license", "pass", "pwd"];
 /// Members that hold secrets whatever these look like, by what they are in.
-const PLACES: [(&str, &str); 2] = [
+const SECRET_MEMBERS: [(&str, &str); 2] = [
     ("auth/basic", "users"),
     ("telemetry/moesif", "application_id"),
 ];
@@ -31,7 +32,7 @@ const PLAIN_MEMBERS: [&str; 11] = [
     "kid",
 ];
 /// Members with what everybody may know, and what may look generated: who signs and for whom, fingerprints, public paths.
-const PUBLIC: [&str; 13] = [
+const PUBLIC_MEMBERS: [&str; 13] = [
     "endpoint",
     "audience",
     "issuer",
@@ -47,117 +48,139 @@ const PUBLIC: [&str; 13] = [
     "$id",
 ];
 /// Members of a JSON Web Key (RFC 7518) that only its owner has.
-const PRIVATE_PARTS: [&str; 7] = ["k", "d", "p", "q", "dp", "dq", "qi"];
+const JWK_PRIVATE_MEMBERS: [&str; 7] = ["k", "d", "p", "q", "dp", "dq", "qi"];
 /// How a list of headers or parameters calls their parts.
-const NAMES: [&str; 3] = ["name", "key", "header"];
-const VALUES: [&str; 2] = ["value", "values"];
+const PAIR_NAME_KEYS: [&str; 3] = ["name", "key", "header"];
+const PAIR_VALUE_KEYS: [&str; 2] = ["value", "values"];
 
 /// What the place says of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum ValueSensitivity {
     Secret,
     /// Secret where it does not look like a name.
-    Perhaps,
+    MaybeSecret,
     Public,
-    Any,
+    Unknown,
 }
 
 /// Puts `mark` of each secret in its place: whatever stands where secrets do or under a name that tells of one, what looks like
 /// one, and what texts have of them.
-pub fn hide_in_json(document: &mut Value, mark: Mark<'_>) {
-    walk(document, ("", Place::Any), mark);
+pub fn redact_json(document: &mut Value, replace: SecretReplacer<'_>) {
+    redact_value(document, ("", ValueSensitivity::Unknown), replace);
 }
 
-fn walk(value: &mut Value, (name, place): (&str, Place), mark: Mark<'_>) {
+fn redact_value(
+    value: &mut Value,
+    (name, sensitivity): (&str, ValueSensitivity),
+    replace: SecretReplacer<'_>,
+) {
     match value {
         Value::String(text) => {
-            if let Some(hidden) = without(text, place, mark) {
-                *text = hidden;
+            if let Some(redacted) = redact_string(text, sensitivity, replace) {
+                *text = redacted;
             }
         }
-        Value::Number(number) if place == Place::Secret => {
-            *value = mark(&number.to_string()).into()
+        Value::Number(number) if sensitivity == ValueSensitivity::Secret => {
+            *value = replace(&number.to_string()).into()
         }
         Value::Array(items) => {
             for item in items {
-                walk(item, (name, place), mark);
+                redact_value(item, (name, sensitivity), replace);
             }
         }
         Value::Object(map) => {
-            let pair = pair(map);
-            let is_key = map.contains_key("kty");
+            let pair_sensitivity = pair_sensitivity(map);
+            let is_jwk = map.contains_key("kty");
             for (key, value) in map {
                 let key = key.as_str();
-                let place = match place {
-                    Place::Secret if !PLAIN_MEMBERS.contains(&key) => Place::Secret,
-                    _ if VALUES.contains(&key) && pair != Place::Any => pair,
-                    _ if is_key && PRIVATE_PARTS.contains(&key) => Place::Secret,
-                    _ if is_key => Place::Public,
-                    _ if PLACES.contains(&(name, key)) => Place::Secret,
-                    _ => place_of(key),
+                let sensitivity = match sensitivity {
+                    ValueSensitivity::Secret if !PLAIN_MEMBERS.contains(&key) => {
+                        ValueSensitivity::Secret
+                    }
+                    _ if PAIR_VALUE_KEYS.contains(&key)
+                        && pair_sensitivity != ValueSensitivity::Unknown =>
+                    {
+                        pair_sensitivity
+                    }
+                    _ if is_jwk && JWK_PRIVATE_MEMBERS.contains(&key) => ValueSensitivity::Secret,
+                    _ if is_jwk => ValueSensitivity::Public,
+                    _ if SECRET_MEMBERS.contains(&(name, key)) => ValueSensitivity::Secret,
+                    _ => sensitivity_of(key),
                 };
-                walk(value, (key, place), mark);
+                redact_value(value, (key, sensitivity), replace);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
-fn without(text: &str, place: Place, mark: Mark<'_>) -> Option<String> {
-    let looks = match place {
+fn redact_string(
+    text: &str,
+    sensitivity: ValueSensitivity,
+    replace: SecretReplacer<'_>,
+) -> Option<String> {
+    let mode = match sensitivity {
         _ if text.is_empty() || is_reference(text) => return None,
-        Place::Secret if is_path(text) => return None,
-        Place::Secret => return Some(mark(text)),
-        Place::Perhaps if is_odd(text) && !text.contains('/') => return Some(mark(text)),
-        Place::Public => Looks::Public,
-        Place::Perhaps | Place::Any => Looks::Document,
+        ValueSensitivity::Secret if is_key_file_path(text) => return None,
+        ValueSensitivity::Secret => return Some(replace(text)),
+        ValueSensitivity::MaybeSecret if is_suspicious(text) && !text.contains('/') => {
+            return Some(replace(text));
+        }
+        ValueSensitivity::Public => SecretDetectionMode::Public,
+        ValueSensitivity::MaybeSecret | ValueSensitivity::Unknown => SecretDetectionMode::Document,
     };
-    Some(hide(text, looks, mark))
+    Some(redact(text, mode, replace))
 }
 
-fn place_of(name: &str) -> Place {
+fn sensitivity_of(name: &str) -> ValueSensitivity {
     match name {
-        _ if PUBLIC.contains(&name) => Place::Public,
-        _ if DOCUMENT_NAMES.contains(&name) || is_secret_name(name) => Place::Secret,
-        _ if may_name_secret(name) => Place::Perhaps,
-        _ => Place::Any,
+        _ if PUBLIC_MEMBERS.contains(&name) => ValueSensitivity::Public,
+        _ if DOCUMENT_SECRET_NAMES.contains(&name) || is_secret_name(name) => {
+            ValueSensitivity::Secret
+        }
+        _ if may_name_secret(name) => ValueSensitivity::MaybeSecret,
+        _ => ValueSensitivity::Unknown,
     }
 }
 
 /// What the values are of `{"name": "Authorization", "value": ..}`, as martian modifiers write headers.
-fn pair(map: &Map<String, Value>) -> Place {
-    if !VALUES.iter().any(|key| map.contains_key(*key)) {
-        return Place::Any;
+fn pair_sensitivity(map: &Map<String, Value>) -> ValueSensitivity {
+    if !PAIR_VALUE_KEYS.iter().any(|key| map.contains_key(*key)) {
+        return ValueSensitivity::Unknown;
     }
-    let names = NAMES.iter().filter_map(|key| map.get(*key)?.as_str());
-    let places: Vec<_> = names.map(place_of).collect();
-    let first = [Place::Secret, Place::Perhaps];
-    let found = first.into_iter().find(|place| places.contains(place));
-    found.unwrap_or(Place::Any)
+    let names = PAIR_NAME_KEYS
+        .iter()
+        .filter_map(|key| map.get(*key)?.as_str());
+    let sensitivities: Vec<_> = names.map(sensitivity_of).collect();
+    let by_priority = [ValueSensitivity::Secret, ValueSensitivity::MaybeSecret];
+    let found = by_priority
+        .into_iter()
+        .find(|sensitivity| sensitivities.contains(sensitivity));
+    found.unwrap_or(ValueSensitivity::Unknown)
 }
 
 /// JSON pointers (RFC 6901) of the texts that hold a placeholder in the place of a secret.
-pub fn placeholders(document: &Value) -> Vec<String> {
+pub fn find_placeholders(document: &Value) -> Vec<String> {
     let mut found = Vec::new();
-    look(document, &mut String::new(), &mut found);
+    collect_placeholders(document, &mut String::new(), &mut found);
     found
 }
 
-fn look(value: &Value, pointer: &mut String, found: &mut Vec<String>) {
+fn collect_placeholders(value: &Value, pointer: &mut String, found: &mut Vec<String>) {
     let length = pointer.len();
     match value {
         Value::String(text) if is_placeholder(text) => found.push(pointer.clone()),
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
                 push_token(pointer, &index.to_string());
-                look(item, pointer, found);
+                collect_placeholders(item, pointer, found);
                 pointer.truncate(length);
             }
         }
         Value::Object(map) => {
             for (key, value) in map {
                 push_token(pointer, key);
-                look(value, pointer, found);
+                collect_placeholders(value, pointer, found);
                 pointer.truncate(length);
             }
         }
@@ -215,11 +238,11 @@ mod tests {
 
     #[test]
     fn no_secret_of_a_configuration_is_left_and_everything_else_is() {
-        let mut hidden = document();
-        hide_in_json(&mut hidden, &mut |_| placeholder(None));
-        let text = hidden.to_string();
+        let mut redacted = document();
+        redact_json(&mut redacted, &mut |_| placeholder(None));
+        let text = redacted.to_string();
         assert!(!text.contains("s3cret") && !text.contains("5313"), "{text}");
-        for kept in [
+        for expected in [
             "10.0.0.1:8000",
             "\"strategy\":\"header\"",
             "\"roles\":[\"user\"]",
@@ -234,23 +257,23 @@ mod tests {
             "http://influx:8086",
             "\"ttl\":\"5s\"",
         ] {
-            assert!(text.contains(kept), "{kept} is gone: {text}");
+            assert!(text.contains(expected), "{expected} is gone: {text}");
         }
     }
 
     #[test]
     fn every_placeholder_is_found_again() {
-        let mut hidden = document();
+        let mut redacted = document();
         let mut count = 0;
-        hide_in_json(&mut hidden, &mut |_| {
+        redact_json(&mut redacted, &mut |_| {
             count += 1;
             placeholder(Some(count))
         });
-        let found = placeholders(&hidden);
+        let found = find_placeholders(&redacted);
         assert_eq!(found.len(), count, "{found:?}");
         assert!(found.contains(&"/host/0".to_owned()), "{found:?}");
-        assert!(placeholders(&document()).is_empty());
+        assert!(find_placeholders(&document()).is_empty());
         let earlier = json!({"a": "(hidden)", "b": "(hidden, value 2)", "c": "a (hidden) page"});
-        assert_eq!(placeholders(&earlier), ["/a", "/b"]);
+        assert_eq!(find_placeholders(&earlier), ["/a", "/b"]);
     }
 }

@@ -3,22 +3,22 @@
 //! It goes by names, by what secrets look like, and by where they stand. It cannot know a secret that is called `x` and looks like
 //! a word.
 
+mod heuristics;
 mod json;
-mod looks;
 mod names;
 #[cfg(test)]
 mod tests;
 mod text;
 
-pub use json::{hide_in_json, placeholders, push_token};
+pub use json::{find_placeholders, push_token, redact_json};
 pub use names::{is_secret_name, may_name_secret};
-pub use text::hide_in_text;
+pub use text::redact_text;
 
 /// Gives what stands in the place of a secret.
-pub type Mark<'m> = &'m mut dyn FnMut(&str) -> String;
+pub type SecretReplacer<'m> = &'m mut dyn FnMut(&str) -> String;
 
 /// How every placeholder begins, also those of earlier versions.
-pub const PLACEHOLDER_BEGINS: &str = "(hidden";
+pub const PLACEHOLDER_PREFIX: &str = "(hidden";
 const PLACEHOLDER: &str = "(hidden secret";
 
 /// What readers see in the place of a secret; a number tells several apart.
@@ -36,5 +36,7 @@ pub fn is_placeholder(text: &str) -> bool {
 
 /// A text for readers who may not see the configuration: names of backends, a gateway's words.
 pub fn without_secrets(text: &str) -> String {
-    text::hide(text, text::Looks::Document, &mut |_| placeholder(None))
+    text::redact(text, text::SecretDetectionMode::Document, &mut |_| {
+        placeholder(None)
+    })
 }

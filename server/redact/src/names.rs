@@ -1,7 +1,7 @@
 //! Which names tell of a secret: keys of a document, headers, parameters, settings.
 
 /// Ends of names that always have a secret behind them; KrakenD's `secret_url` holds a key.
-const ENDS: [&str; 17] = [
+const SECRET_SUFFIXES: [&str; 17] = [
     "apikey",
     "privatekey",
     "secretkey",
@@ -21,7 +21,7 @@ const ENDS: [&str; 17] = [
     "secretid",
 ];
 /// Parts of names with a secret behind them, unless the name is that of something beside it.
-const PARTS: [&str; 11] = [
+const SECRET_SUBSTRINGS: [&str; 11] = [
     "password",
     "passwd",
     "passphrase",
@@ -35,27 +35,32 @@ const PARTS: [&str; 11] = [
     "privatekey",
 ];
 /// Bytes of the shortest of them.
-const SHORTEST: usize = 5;
+const MIN_SECRET_NAME_LENGTH: usize = 5;
 /// Last words of names for something beside a secret: where it is, what it is called, for how long it holds.
-const BESIDE: [&str; 20] = [
+const METADATA_SUFFIXES: [&str; 20] = [
     "file", "files", "path", "dir", "id", "ids", "name", "names", "key", "keys", "url", "uri",
     "endpoint", "ttl", "age", "timeout", "at", "type", "count", "total",
 ];
 
 /// Last words of names that may have a secret behind them, or what something is called.
-const PERHAPS: [&str; 7] = ["key", "keys", "auth", "sig", "signature", "appid", "pin"];
+const AMBIGUOUS_SUFFIXES: [&str; 7] = ["key", "keys", "auth", "sig", "signature", "appid", "pin"];
 /// Parameters of addresses with a secret behind them, too short for names elsewhere; Azure signs with `sig`.
-const PARAMETERS: [&str; 3] = ["sig", "pwd", "pass"];
+const SECRET_PARAMETERS: [&str; 3] = ["sig", "pwd", "pass"];
 
 /// Whether a parameter of this name is a secret.
 pub fn is_secret_parameter(name: &str) -> bool {
-    PARAMETERS.iter().any(|it| name.eq_ignore_ascii_case(it))
+    SECRET_PARAMETERS
+        .iter()
+        .any(|it| name.eq_ignore_ascii_case(it))
 }
 
 /// Whether what stands behind this name can be a secret. If it is, it does not look like a name.
 pub fn may_name_secret(name: &str) -> bool {
     let last = last_word(name);
-    PERHAPS.iter().any(|word| last.eq_ignore_ascii_case(word)) && !is_public(name)
+    AMBIGUOUS_SUFFIXES
+        .iter()
+        .any(|word| last.eq_ignore_ascii_case(word))
+        && !is_public(name)
 }
 
 /// A key that everybody may have.
@@ -65,36 +70,44 @@ pub fn is_public(name: &str) -> bool {
 
 /// Whether what stands behind this name is a secret.
 pub fn is_secret_name(name: &str) -> bool {
-    if name.len() < SHORTEST {
+    if name.len() < MIN_SECRET_NAME_LENGTH {
         return false;
     }
     let letters = name.chars().filter(char::is_ascii_alphanumeric);
-    let plain: String = letters.map(|c| c.to_ascii_lowercase()).collect();
-    let singular = plain.strip_suffix('s').unwrap_or(&plain);
-    if ENDS.iter().any(|end| singular.ends_with(end)) {
+    let normalized: String = letters.map(|c| c.to_ascii_lowercase()).collect();
+    let singular = normalized.strip_suffix('s').unwrap_or(&normalized);
+    if SECRET_SUFFIXES
+        .iter()
+        .any(|suffix| singular.ends_with(suffix))
+    {
         return true;
     }
     // KrakenD's `auth/client-credentials` holds more than those; `auth/api-keys` was found above.
-    if name.contains('/') || plain.starts_with("max") {
+    if name.contains('/') || normalized.starts_with("max") {
         return false;
     }
-    if !PARTS.iter().any(|part| plain.contains(part)) {
+    if !SECRET_SUBSTRINGS
+        .iter()
+        .any(|part| normalized.contains(part))
+    {
         return false;
     }
     let last = last_word(name);
-    !BESIDE.iter().any(|word| last.eq_ignore_ascii_case(word))
+    !METADATA_SUFFIXES
+        .iter()
+        .any(|word| last.eq_ignore_ascii_case(word))
 }
 
 /// `id` of `client_id`, `client-id` and `clientId`.
 fn last_word(name: &str) -> &str {
     let name = name.trim_end_matches(|c: char| !c.is_alphanumeric());
-    let mut behind = None;
-    for (at, c) in name.char_indices().rev() {
-        let hump = c.is_lowercase() && behind.is_some_and(char::is_uppercase);
-        if hump || !c.is_alphanumeric() {
-            return &name[at + c.len_utf8()..];
+    let mut next_char = None;
+    for (offset, c) in name.char_indices().rev() {
+        let is_case_boundary = c.is_lowercase() && next_char.is_some_and(char::is_uppercase);
+        if is_case_boundary || !c.is_alphanumeric() {
+            return &name[offset + c.len_utf8()..];
         }
-        behind = Some(c);
+        next_char = Some(c);
     }
     name
 }
@@ -131,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_beside_a_secret_is_none() {
+    fn metadata_about_a_secret_is_not_secret() {
         for name in [
             "token_url",
             "token_file",

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{hide_in_json, placeholder};
+use super::{placeholder, redact_json};
 
 /// Where each stands in a configuration, with `S` in the place of the secret, and the secret.
 fn secrets() -> Vec<(Value, &'static str)> {
@@ -105,9 +105,9 @@ fn fill(value: &mut Value, secret: &str) {
     }
 }
 
-fn hidden(mut document: Value) -> (String, usize) {
+fn redact(mut document: Value) -> (String, usize) {
     let mut count = 0;
-    hide_in_json(&mut document, &mut |_| {
+    redact_json(&mut document, &mut |_| {
         count += 1;
         placeholder(None)
     });
@@ -118,7 +118,7 @@ fn hidden(mut document: Value) -> (String, usize) {
 fn secrets_are_hidden_by_where_they_stand_and_by_how_they_look() {
     for (mut document, secret) in secrets() {
         fill(&mut document, secret);
-        let (text, _) = hidden(document.clone());
+        let (text, _) = redact(document.clone());
         assert!(!text.contains(secret), "{document}: {text}");
         assert!(text.contains("(hidden secret)"), "{text}");
     }
@@ -165,6 +165,6 @@ fn what_is_no_secret_stays_readable() {
         }
     });
     let before = document.to_string();
-    let (after, count) = hidden(document);
+    let (after, count) = redact(document);
     assert_eq!((after, count), (before, 0));
 }

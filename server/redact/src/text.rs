@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use super::{
-    Mark,
-    looks::{is_hexadecimal, is_odd, is_path, is_random, is_reference},
+    SecretReplacer,
+    heuristics::{is_hex_key, is_key_file_path, is_random, is_reference, is_suspicious},
     names::{is_secret_name, is_secret_parameter, may_name_secret},
 };
 
 /// Beginnings that no name has: of join tokens, API tokens, JSON Web Tokens, hashes of passwords, tokens of well-known services.
-const BEGINNINGS: [&str; 27] = [
+const SECRET_PREFIXES: [&str; 27] = [
     "kjt1.",
     "kcm_",
     "kat1.",
@@ -39,17 +39,17 @@ const BEGINNINGS: [&str; 27] = [
     "shpat_",
 ];
 /// Parts of the addresses of webhooks, whose paths are secrets: who knows one may write there.
-const HOOKS: [&str; 2] = ["hook", "/services/T"];
+const WEBHOOK_URL_PARTS: [&str; 2] = ["hook", "/services/T"];
 /// Shorter ones are words.
-const LEAST_TOKEN: usize = 12;
+const MIN_TOKEN_LENGTH: usize = 12;
 /// A longer word of letters is no word of a sentence.
-const LONGEST_WORD: usize = 16;
-const KEY_BEGINS: &str = "-----BEGIN ";
-const KEY_ENDS: &str = "-----END ";
+const MAX_PROSE_WORD_LENGTH: usize = 16;
+const PEM_BEGIN: &str = "-----BEGIN ";
+const PEM_END: &str = "-----END ";
 
 /// How far looks alone tell of a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Looks {
+pub enum SecretDetectionMode {
     /// Not at all, beyond beginnings that only secrets have: what stands here is public, and may be generated.
     Public,
     /// Also generated keys, as far as logs have nothing alike: they are full of digests and ids.
@@ -59,67 +59,67 @@ pub enum Looks {
 }
 
 /// The text with `mark` of each secret in its place. Everything else stays as it is.
-pub fn hide_in_text(text: &str, mark: Mark<'_>) -> String {
-    hide(text, Looks::Prose, mark)
+pub fn redact_text(text: &str, replace: SecretReplacer<'_>) -> String {
+    redact(text, SecretDetectionMode::Prose, replace)
 }
 
-pub fn hide(text: &str, looks: Looks, mark: Mark<'_>) -> String {
-    let mut reader = Reader {
+pub fn redact(text: &str, mode: SecretDetectionMode, replace: SecretReplacer<'_>) -> String {
+    let mut redactor = TextRedactor {
         out: String::with_capacity(text.len()),
-        mark,
-        looks,
-        next: Next::Anything,
-        listed: false,
-        called: false,
+        replace,
+        mode,
+        next: NextWordHint::Anything,
+        in_secret_list: false,
+        in_secret_call: false,
     };
     let mut rest = text;
-    while let Some((block, is_private)) = pem(rest) {
-        reader.addresses(&rest[..block.start]);
+    while let Some((block, is_private)) = find_pem_block(rest) {
+        redactor.scan_urls(&rest[..block.start]);
         match is_private {
-            true => reader.hide(&rest[block.clone()]),
-            false => reader.out.push_str(&rest[block.clone()]),
+            true => redactor.push_redacted(&rest[block.clone()]),
+            false => redactor.out.push_str(&rest[block.clone()]),
         }
         rest = &rest[block.end..];
     }
-    reader.addresses(rest);
-    reader.out
+    redactor.scan_urls(rest);
+    redactor.out
 }
 
 /// What the next word may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum NextWordHint {
     Anything,
     /// The value of something secret.
-    Value,
+    Secret,
     /// The value of something that may be secret: then it looks like none that a person would choose.
-    Odd,
+    MaybeSecret,
     /// The name of something secret stood in a sentence.
     Prose,
 }
 
-struct Reader<'m> {
+struct TextRedactor<'m> {
     out: String,
-    mark: Mark<'m>,
-    looks: Looks,
-    next: Next,
+    replace: SecretReplacer<'m>,
+    mode: SecretDetectionMode,
+    next: NextWordHint,
     /// Within `[` and `]` behind the name of something secret.
-    listed: bool,
+    in_secret_list: bool,
     /// Behind the name of something secret that is the first of a call's arguments: `headers("Authorization", "x")`.
-    called: bool,
+    in_secret_call: bool,
 }
 
-impl Reader<'_> {
-    fn hide(&mut self, secret: &str) {
-        let mark = (self.mark)(secret);
-        self.out.push_str(&mark);
+impl TextRedactor<'_> {
+    fn push_redacted(&mut self, secret: &str) {
+        let replacement = (self.replace)(secret);
+        self.out.push_str(&replacement);
     }
 
     /// `scheme://user:password@host` loses user and password; the rest is read word by word.
-    fn addresses(&mut self, text: &str) {
-        let mut read = 0;
-        let mut at = 0;
-        while let Some(found) = text[at..].find("://") {
-            let start = at + found + 3;
+    fn scan_urls(&mut self, text: &str) {
+        let mut consumed = 0;
+        let mut offset = 0;
+        while let Some(found) = text[offset..].find("://") {
+            let start = offset + found + 3;
             let authority = text[start..].find(ends_authority);
             let mut end = authority.map_or(text.len(), |length| start + length);
             // A password with an unescaped `@` and then `/` reaches into the path.
@@ -129,16 +129,16 @@ impl Reader<'_> {
                 end += path.and_then(|it| it.rfind('@')).map_or(0, |it| it + 1);
             }
             if let Some(length) = text[start..end].rfind('@').filter(|length| *length > 0) {
-                self.words(&text[read..start]);
-                self.hide(&text[start..start + length]);
-                read = start + length;
+                self.scan_words(&text[consumed..start]);
+                self.push_redacted(&text[start..start + length]);
+                consumed = start + length;
             }
-            at = end;
+            offset = end;
         }
-        self.words(&text[read..]);
+        self.scan_words(&text[consumed..]);
     }
 
-    fn words(&mut self, text: &str) {
+    fn scan_words(&mut self, text: &str) {
         let mut rest = text;
         while let Some(first) = rest.chars().next() {
             let end = rest.find(is_separator).unwrap_or(rest.len());
@@ -147,112 +147,117 @@ impl Reader<'_> {
                 rest = &rest[first.len_utf8()..];
                 continue;
             }
-            let end = named(&rest[..end]).unwrap_or(end);
-            let (word, behind) = rest.split_at(end);
-            self.word(word, behind);
-            rest = behind;
+            let end = inline_value_offset(&rest[..end]).unwrap_or(end);
+            let (word, following) = rest.split_at(end);
+            self.word(word, following);
+            rest = following;
         }
     }
 
     fn separator(&mut self, separator: char) {
         self.out.push(separator);
         match separator {
-            '[' => self.listed = self.next == Next::Value,
-            ',' if self.listed => self.next = Next::Value,
-            ',' if self.called => self.called = false,
+            '[' => self.in_secret_list = self.next == NextWordHint::Secret,
+            ',' if self.in_secret_list => self.next = NextWordHint::Secret,
+            ',' if self.in_secret_call => self.in_secret_call = false,
             // `token: x` and `"token": "x"` go on; the next field of anything else does not.
-            ',' | ';' | '&' | '{' | '}' | ')' | '|' | '\n' => self.end(),
-            ']' if self.listed => self.end(),
+            ',' | ';' | '&' | '{' | '}' | ')' | '|' | '\n' => self.end_field(),
+            ']' if self.in_secret_list => self.end_field(),
             _ => {}
         }
     }
 
-    fn end(&mut self) {
-        (self.next, self.called) = (Next::Anything, false);
-        self.listed = false;
+    fn end_field(&mut self) {
+        (self.next, self.in_secret_call) = (NextWordHint::Anything, false);
+        self.in_secret_list = false;
     }
 
-    fn word(&mut self, word: &str, behind: &str) {
+    fn word(&mut self, word: &str, following: &str) {
         // `${secret:NAME}` only says which one a node is to fill in.
-        let is_reference = self.out.ends_with("${secret:") && behind.starts_with('}');
+        let is_reference = self.out.ends_with("${secret:") && following.starts_with('}');
         if is_reference || !word.contains(char::is_alphanumeric) {
             self.out.push_str(word);
             return;
         }
-        let mut next = after(word, behind);
-        if next == Next::Anything && is_first_argument(&self.out, behind) {
-            next = kind(word);
-            self.called = next != Next::Anything;
+        let mut next = hint_after(word, following);
+        if next == NextWordHint::Anything && is_first_argument(&self.out, following) {
+            next = hint_for_name(word);
+            self.in_secret_call = next != NextWordHint::Anything;
         }
-        let is_last = next == Next::Anything;
+        let is_last = next == NextWordHint::Anything;
         let is_secret = match self.next {
-            _ if begins_secret(word) => true,
-            Next::Value if self.is_expression(behind) => is_last && is_odd(word),
-            Next::Value => is_last && !is_nothing(word) && !is_path(word),
-            Next::Odd => is_last && !word.contains('/') && is_odd(word),
-            Next::Prose => is_last && !is_prose(word),
-            Next::Anything => false,
+            _ if has_secret_prefix(word) => true,
+            NextWordHint::Secret if self.is_expression(following) => is_last && is_suspicious(word),
+            NextWordHint::Secret => {
+                is_last && !is_keyword_or_reference(word) && !is_key_file_path(word)
+            }
+            NextWordHint::MaybeSecret => is_last && !word.contains('/') && is_suspicious(word),
+            NextWordHint::Prose => is_last && !is_prose(word),
+            NextWordHint::Anything => false,
         };
         match is_secret {
-            true => self.hide(word),
-            false => self.segments(word),
+            true => self.push_redacted(word),
+            false => self.scan_segments(word),
         }
         self.next = next;
     }
 
     /// `token = request:headers("x")`: code, which names where the value comes from.
-    fn is_expression(&self, behind: &str) -> bool {
-        behind.starts_with('(') || (self.looks == Looks::Document && self.out.ends_with("= "))
+    fn is_expression(&self, following: &str) -> bool {
+        following.starts_with('(')
+            || (self.mode == SecretDetectionMode::Document && self.out.ends_with("= "))
     }
 
     /// A word that nothing before it made a secret: it, or parts of the path that it is, may look like one.
-    fn segments(&mut self, word: &str) {
+    fn scan_segments(&mut self, word: &str) {
         let is_path = word.starts_with(['/', '@']) || word.contains("://");
-        if !is_path || self.looks == Looks::Public {
-            return self.generated(word, false);
+        if !is_path || self.mode == SecretDetectionMode::Public {
+            return self.redact_if_generated(word, false);
         }
         // The host is no secret, whatever it is called.
-        let host = word.find("://").map_or(0, |at| at + 3);
-        let path = word[host..].find('/').map_or(word.len(), |at| host + at);
+        let host = word.find("://").map_or(0, |offset| offset + 3);
+        let path = word[host..]
+            .find('/')
+            .map_or(word.len(), |offset| host + offset);
         self.out.push_str(&word[..path]);
-        let is_hook = HOOKS.iter().any(|hook| word.contains(hook));
-        for (at, segment) in word[path..].split('/').enumerate() {
-            if at > 0 {
+        let is_webhook = WEBHOOK_URL_PARTS.iter().any(|hook| word.contains(hook));
+        for (offset, segment) in word[path..].split('/').enumerate() {
+            if offset > 0 {
                 self.out.push('/');
             }
-            self.generated(segment, is_hook);
+            self.redact_if_generated(segment, is_webhook);
         }
     }
 
-    fn generated(&mut self, word: &str, is_hook: bool) {
-        let looks = match self.looks {
-            Looks::Public => false,
-            Looks::Prose => is_random(word),
-            Looks::Document => is_random(word) || is_hexadecimal(word),
+    fn redact_if_generated(&mut self, word: &str, is_webhook: bool) {
+        let looks_generated = match self.mode {
+            SecretDetectionMode::Public => false,
+            SecretDetectionMode::Prose => is_random(word),
+            SecretDetectionMode::Document => is_random(word) || is_hex_key(word),
         };
-        match looks || (is_hook && is_odd(word)) {
-            true => self.hide(word),
+        match looks_generated || (is_webhook && is_suspicious(word)) {
+            true => self.push_redacted(word),
             false => self.out.push_str(word),
         }
     }
 }
 
 /// The first block in PEM, and whether it holds a private key. A key that is cut reaches to the text's end.
-fn pem(text: &str) -> Option<(Range<usize>, bool)> {
-    let start = text.find(KEY_BEGINS)?;
-    let (label, rest) = text[start + KEY_BEGINS.len()..].split_once("-----")?;
+fn find_pem_block(text: &str) -> Option<(Range<usize>, bool)> {
+    let start = text.find(PEM_BEGIN)?;
+    let (label, rest) = text[start + PEM_BEGIN.len()..].split_once("-----")?;
     let is_private = label.ends_with("PRIVATE KEY");
     // A truncated certificate must not extend to the end of a private key that follows it.
-    let is_own_end = |end: &usize| is_private || !rest[..*end].contains(KEY_BEGINS);
-    let end = rest.find(KEY_ENDS).filter(is_own_end).and_then(|end| {
-        let last = &rest[end + KEY_ENDS.len()..];
+    let is_own_end = |end: &usize| is_private || !rest[..*end].contains(PEM_BEGIN);
+    let end = rest.find(PEM_END).filter(is_own_end).and_then(|end| {
+        let last = &rest[end + PEM_END.len()..];
         Some(text.len() - last.len() + last.find("-----")? + 5)
     });
-    let cut = match is_private {
+    let truncated_end = match is_private {
         true => text.len(),
         false => text.len() - rest.len(),
     };
-    Some((start..end.unwrap_or(cut), is_private))
+    Some((start..end.unwrap_or(truncated_end), is_private))
 }
 
 fn ends_authority(c: char) -> bool {
@@ -265,85 +270,85 @@ fn is_separator(c: char) -> bool {
 }
 
 /// Where the value begins in `password:value`.
-fn named(word: &str) -> Option<usize> {
+fn inline_value_offset(word: &str) -> Option<usize> {
     let (name, value) = word.split_once(':')?;
     (!value.is_empty() && !name.contains('/') && is_secret_name(name)).then_some(name.len() + 1)
 }
 
 /// What a word and the text behind it say of the next word.
-fn after(word: &str, behind: &str) -> Next {
+fn hint_after(word: &str, following: &str) -> NextWordHint {
     let name = word.trim_end_matches([':', '\\']);
     if name.eq_ignore_ascii_case("bearer") || name.eq_ignore_ascii_case("basic") {
-        return Next::Value;
+        return NextWordHint::Secret;
     }
-    let kind = match behind.starts_with('=') && is_secret_parameter(name) {
-        true => Next::Value,
-        false => kind(name),
+    let hint = match following.starts_with('=') && is_secret_parameter(name) {
+        true => NextWordHint::Secret,
+        false => hint_for_name(name),
     };
-    if kind == Next::Anything {
-        return kind;
+    if hint == NextWordHint::Anything {
+        return hint;
     }
     // Also `["token"] = "x"`.
-    let value = behind.trim_start_matches(['"', '\'', '\\', ']']);
+    let value = following.trim_start_matches(['"', '\'', '\\', ']']);
     // Also `token : x` and `token = x`.
     let value = value.trim_start_matches(' ');
     match word.ends_with(':') || value.starts_with([':', '=']) {
-        true => kind,
-        false if kind == Next::Value && behind.starts_with(' ') => Next::Prose,
-        false => Next::Anything,
+        true => hint,
+        false if hint == NextWordHint::Secret && following.starts_with(' ') => NextWordHint::Prose,
+        false => NextWordHint::Anything,
     }
 }
 
 /// What follows this name, where something follows.
-fn kind(name: &str) -> Next {
+fn hint_for_name(name: &str) -> NextWordHint {
     // A path names nothing.
     match name.contains('/') {
-        true => Next::Anything,
-        false if is_secret_name(name) => Next::Value,
-        false if may_name_secret(name) => Next::Odd,
-        false => Next::Anything,
+        true => NextWordHint::Anything,
+        false if is_secret_name(name) => NextWordHint::Secret,
+        false if may_name_secret(name) => NextWordHint::MaybeSecret,
+        false => NextWordHint::Anything,
     }
 }
 
 /// The first of a call's arguments, in quotes, with another behind it.
-fn is_first_argument(before: &str, behind: &str) -> bool {
+fn is_first_argument(before: &str, following: &str) -> bool {
     let quote = before
         .chars()
         .next_back()
         .filter(|it| matches!(it, '"' | '\''));
     quote.is_some_and(|quote| {
-        let rest = behind.strip_prefix(quote).unwrap_or_default();
+        let rest = following.strip_prefix(quote).unwrap_or_default();
         before[..before.len() - 1].ends_with('(') && rest.trim_start().starts_with(',')
     })
 }
 
-fn begins_secret(word: &str) -> bool {
+fn has_secret_prefix(word: &str) -> bool {
     let word = word.trim_matches(['.', ':', '\\']);
-    word.len() >= LEAST_TOKEN && BEGINNINGS.iter().any(|it| word.starts_with(it))
+    word.len() >= MIN_TOKEN_LENGTH && SECRET_PREFIXES.iter().any(|it| word.starts_with(it))
 }
 
 /// A value that is none.
-fn is_nothing(word: &str) -> bool {
+fn is_keyword_or_reference(word: &str) -> bool {
     matches!(word, "null" | "nil" | "true" | "false" | "none") || is_reference(word)
 }
 
 /// A word of a sentence, as they stand behind "token" in messages.
 fn is_prose(word: &str) -> bool {
     let word = word.trim_end_matches(['.', ':', '!', '?']);
-    word.len() <= LONGEST_WORD && word.chars().all(|c| c.is_ascii_alphabetic() || c == '-')
+    word.len() <= MAX_PROSE_WORD_LENGTH && word.chars().all(|c| c.is_ascii_alphabetic() || c == '-')
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn hide(text: &str) -> String {
-        hide_in_text(text, &mut |_| "[gone]".into())
+    fn redact(text: &str) -> String {
+        redact_text(text, &mut |_| "[gone]".into())
     }
 
     #[test]
     fn what_looks_like_a_secret_is_gone_wherever_it_stands() {
-        for (text, left) in [
+        for (text, expected) in [
             (
                 "join with kjt1.eyJpZCI6IjEyMyJ9 now",
                 "join with [gone] now",
@@ -373,13 +378,13 @@ mod tests {
             ),
             ("admin $2y$05$HpdPmv2Z3h3skMCVaf/CEep", "admin [gone]"),
         ] {
-            assert_eq!(hide(text), left, "{text}");
+            assert_eq!(redact(text), expected, "{text}");
         }
     }
 
     #[test]
-    fn an_address_keeps_its_host_and_loses_who_logs_in_there() {
-        for (text, left) in [
+    fn a_url_keeps_its_host_and_loses_its_credentials() {
+        for (text, expected) in [
             (
                 "http://user:pa55@backend:8080/x",
                 "http://[gone]@backend:8080/x",
@@ -395,7 +400,7 @@ mod tests {
             ),
             ("http://backend:8080/a@b", "http://backend:8080/a@b"),
         ] {
-            assert_eq!(hide(text), left, "{text}");
+            assert_eq!(redact(text), expected, "{text}");
         }
     }
 
@@ -405,16 +410,22 @@ mod tests {
             "-----BEGIN EC PRIVATE KEY-----\nMIGHAgEA\nMBMGByqG\n-----END EC PRIVATE KEY-----";
         let certificate = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----";
         let text = format!("before\n{certificate}\n{key}\nafter");
-        let left = format!("before\n{certificate}\n[gone]\nafter");
-        assert_eq!(hide(&text), left);
-        assert_eq!(hide(&text[..text.len() - 40]), left[..left.len() - 6]);
+        let expected = format!("before\n{certificate}\n[gone]\nafter");
+        assert_eq!(redact(&text), expected);
+        assert_eq!(
+            redact(&text[..text.len() - 40]),
+            expected[..expected.len() - 6]
+        );
         let truncated = "-----BEGIN CERTIFICATE-----\nMIIB\n";
         assert_eq!(
-            hide(&format!("{truncated}{key}")),
+            redact(&format!("{truncated}{key}")),
             format!("{truncated}[gone]")
         );
         // As a log has it.
-        assert_eq!(hide(&format!("{} x", key.replace('\n', "\\n"))), "[gone] x");
+        assert_eq!(
+            redact(&format!("{} x", key.replace('\n', "\\n"))),
+            "[gone] x"
+        );
     }
 
     #[test]
@@ -432,7 +443,7 @@ mod tests {
             "/oauth/token/{token}?token={token}&next=1",
             "unexpected token at line 3",
         ] {
-            assert_eq!(hide(text), text);
+            assert_eq!(redact(text), text);
         }
     }
 }

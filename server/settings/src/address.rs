@@ -5,19 +5,19 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use crate::text::is_invisible;
 
 /// A port below that is hardly meant by the last group of an IPv6 address.
-const LEAST_LIKELY_PORT: u16 = 1_024;
+const MIN_LIKELY_PORT: u16 = 1_024;
 
 /// `host:port`, with `usual` where none was written.
 ///
 /// # Errors
 /// Why it is no address, and what to write.
-pub fn host_and_port(written: &str, usual: u16) -> Result<String, String> {
-    let (host, port) = split(written, usual)?;
+pub fn host_and_port(input: &str, default_port: u16) -> Result<String, String> {
+    let (host, port) = split_host_port(input, default_port)?;
     match host.as_str() {
         "" | "*" => Err(format!(
-            "the host is missing; write host:port, for instance 192.168.1.100:{usual}"
+            "the host is missing; write host:port, for instance 192.168.1.100:{default_port}"
         )),
-        host => Ok(format!("{host}:{}", port.unwrap_or(usual))),
+        host => Ok(format!("{host}:{}", port.unwrap_or(default_port))),
     }
 }
 
@@ -25,17 +25,21 @@ pub fn host_and_port(written: &str, usual: u16) -> Result<String, String> {
 ///
 /// # Errors
 /// Why it is no address, and what to write.
-pub fn listen_address(written: &str, every: &str, usual: u16) -> Result<String, String> {
-    let written = clean(written);
-    if written.parse::<u16>().is_ok() {
-        return Ok(format!("{every}:{written}"));
+pub fn listen_address(
+    input: &str,
+    wildcard_host: &str,
+    default_port: u16,
+) -> Result<String, String> {
+    let input = clean(input);
+    if input.parse::<u16>().is_ok() {
+        return Ok(format!("{wildcard_host}:{input}"));
     }
-    let (host, port) = split(&written, usual)?;
+    let (host, port) = split_host_port(&input, default_port)?;
     let port = port.ok_or_else(|| {
-        format!("the port is missing; write host:port, for instance {host}:{usual}")
+        format!("the port is missing; write host:port, for instance {host}:{default_port}")
     })?;
     match host.as_str() {
-        "" | "*" => Ok(format!("{every}:{port}")),
+        "" | "*" => Ok(format!("{wildcard_host}:{port}")),
         host => Ok(format!("{host}:{port}")),
     }
 }
@@ -44,48 +48,48 @@ pub fn listen_address(written: &str, every: &str, usual: u16) -> Result<String, 
 ///
 /// # Errors
 /// Why it is no address, and what to write.
-pub fn bind_address(written: &str) -> Result<SocketAddr, String> {
-    let every = Ipv4Addr::UNSPECIFIED.to_string();
-    let usual = 8080;
-    let text = listen_address(written, &every, usual)?;
+pub fn bind_address(input: &str) -> Result<SocketAddr, String> {
+    let wildcard_host = Ipv4Addr::UNSPECIFIED.to_string();
+    let default_port = 8080;
+    let text = listen_address(input, &wildcard_host, default_port)?;
     let text = match text.strip_prefix("localhost:") {
         Some(port) => format!("{}:{port}", Ipv4Addr::LOCALHOST),
         None => text,
     };
-    let wrong = || format!("write an address and a port, for instance 127.0.0.1:{usual}");
-    text.parse().map_err(|_| wrong())
+    let invalid = || format!("write an address and a port, for instance 127.0.0.1:{default_port}");
+    text.parse().map_err(|_| invalid())
 }
 
 /// A host without a port, as it stands before one: IPv6 in brackets.
 ///
 /// # Errors
 /// Why it is no host, and what to write.
-pub fn host(written: &str) -> Result<String, String> {
-    let written = clean(written);
-    if let Ok(address) = written.parse::<Ipv6Addr>() {
+pub fn host(input: &str) -> Result<String, String> {
+    let input = clean(input);
+    if let Ok(address) = input.parse::<Ipv6Addr>() {
         return Ok(format!("[{address}]"));
     }
-    match split(&written, 0)? {
+    match split_host_port(&input, 0)? {
         (host, None) if host == "*" => Ok(Ipv4Addr::UNSPECIFIED.to_string()),
         (host, None) if !host.is_empty() => Ok(host),
         _ => Err("write a name or an address without a port".into()),
     }
 }
 
-fn clean(written: &str) -> String {
-    let seen = written.chars().filter(|it| !is_invisible(*it));
-    let seen: String = seen.collect();
-    seen.trim().trim_matches(['"', '\'']).trim().to_owned()
+fn clean(input: &str) -> String {
+    let visible = input.chars().filter(|it| !is_invisible(*it));
+    let visible: String = visible.collect();
+    visible.trim().trim_matches(['"', '\'']).trim().to_owned()
 }
 
 /// The host as it stands before a port, and the port if there is one.
-fn split(written: &str, usual: u16) -> Result<(String, Option<u16>), String> {
-    let written = clean(written);
-    let text = written.split_once("://").map_or(&*written, |it| it.1);
+fn split_host_port(input: &str, default_port: u16) -> Result<(String, Option<u16>), String> {
+    let input = clean(input);
+    let text = input.split_once("://").map_or(&*input, |it| it.1);
     let text = text.strip_suffix('/').unwrap_or(text);
     if text.contains(['/', '@', '?', '#']) || text.contains(char::is_whitespace) {
         return Err(format!(
-            "write host:port and nothing else, for instance 192.168.1.100:{usual}"
+            "write host:port and nothing else, for instance 192.168.1.100:{default_port}"
         ));
     }
     let port = |text: &str| {
@@ -99,7 +103,7 @@ fn split(written: &str, usual: u16) -> Result<(String, Option<u16>), String> {
         let port = match rest.strip_prefix(':') {
             Some(rest) => Some(port(rest)?),
             None if rest.is_empty() => None,
-            None => return Err(format!("write [{address}]:{usual}")),
+            None => return Err(format!("write [{address}]:{default_port}")),
         };
         return Ok((format!("[{address}]"), port));
     }
@@ -109,12 +113,12 @@ fn split(written: &str, usual: u16) -> Result<(String, Option<u16>), String> {
             let (host, rest) = text.split_once(':').unwrap_or((text, ""));
             Ok((host.to_owned(), Some(port(rest)?)))
         }
-        _ => bare_ipv6(text, usual),
+        _ => parse_bare_ipv6(text, default_port),
     }
 }
 
 /// IPv6 without brackets: the last group may be a port.
-fn bare_ipv6(text: &str, usual: u16) -> Result<(String, Option<u16>), String> {
+fn parse_bare_ipv6(text: &str, default_port: u16) -> Result<(String, Option<u16>), String> {
     let whole: Option<Ipv6Addr> = text.parse().ok();
     let parts = text.rsplit_once(':').and_then(|(address, port)| {
         let (address, port) = (address.parse::<Ipv6Addr>().ok()?, port.parse::<u16>().ok()?);
@@ -122,11 +126,11 @@ fn bare_ipv6(text: &str, usual: u16) -> Result<(String, Option<u16>), String> {
     });
     match (whole, parts) {
         (None, None) => Err(format!("{text:?} is neither host:port nor an IPv6 address")),
-        (Some(_), Some((address, port))) if port == usual => {
+        (Some(_), Some((address, port))) if port == default_port => {
             Ok((format!("[{address}]"), Some(port)))
         }
-        (Some(whole), Some((address, port))) if port >= LEAST_LIKELY_PORT => Err(format!(
-            "it is ambiguous: write [{address}]:{port} or [{whole}]:{usual}"
+        (Some(whole), Some((address, port))) if port >= MIN_LIKELY_PORT => Err(format!(
+            "it is ambiguous: write [{address}]:{port} or [{whole}]:{default_port}"
         )),
         (Some(whole), _) => Ok((format!("[{whole}]"), None)),
         (None, Some((address, port))) => Ok((format!("[{address}]"), Some(port))),
@@ -139,7 +143,7 @@ mod tests {
 
     #[test]
     fn an_address_is_taken_as_it_was_meant() {
-        for (written, meant) in [
+        for (input, expected) in [
             ("manager-1:7000", "manager-1:7000"),
             (" manager-1:7000 ", "manager-1:7000"),
             ("manager-1", "manager-1:7000"),
@@ -153,16 +157,16 @@ mod tests {
             ("2001:db8:0:0:0:0:0:1:7100", "[2001:db8::1]:7100"),
         ] {
             assert_eq!(
-                host_and_port(written, 7000).as_deref(),
-                Ok(meant),
-                "{written:?}"
+                host_and_port(input, 7000).as_deref(),
+                Ok(expected),
+                "{input:?}"
             );
         }
     }
 
     #[test]
-    fn what_has_two_meanings_or_none_says_what_to_write() {
-        for (written, says) in [
+    fn the_error_for_an_ambiguous_or_invalid_address_says_what_to_write() {
+        for (input, expected) in [
             ("fd00::1:7100", "[fd00::1]:7100 or [fd00::1:7100]:7000"),
             ("manager-1:http", "not a port"),
             ("manager-1:70000", "65535"),
@@ -173,36 +177,36 @@ mod tests {
             (":7000", "host is missing"),
             ("", "host is missing"),
         ] {
-            let error = host_and_port(written, 7000).expect_err(written);
-            assert!(error.contains(says), "{written}: {error}");
+            let error = host_and_port(input, 7000).expect_err(input);
+            assert!(error.contains(expected), "{input}: {error}");
         }
     }
 
     #[test]
     fn a_listener_may_leave_its_address_out_and_a_host_has_no_port() {
         let listen = |text| listen_address(text, "[::]", 9897);
-        for (written, meant) in [
+        for (input, expected) in [
             (":9897", "[::]:9897"),
             ("*:9897", "[::]:9897"),
             ("9897", "[::]:9897"),
             ("localhost:0", "localhost:0"),
             ("::1:9897", "[::1]:9897"),
         ] {
-            assert_eq!(listen(written).as_deref(), Ok(meant), "{written}");
+            assert_eq!(listen(input).as_deref(), Ok(expected), "{input}");
         }
         let error = listen("localhost").expect_err("not a port");
         assert!(error.contains("host:port"), "{error}");
         let local = bind_address("localhost:7080");
         assert_eq!(local, Ok(SocketAddr::from(([127, 0, 0, 1], 7080))));
         assert!(bind_address("gateway-1:7080").is_err());
-        for (written, meant) in [
+        for (input, expected) in [
             ("::", "[::]"),
             ("[fd00::1]", "[fd00::1]"),
             ("fd00::1:7000", "[fd00::1:7000]"),
             ("https://manager-1/", "manager-1"),
             ("10.0.0.1", "10.0.0.1"),
         ] {
-            assert_eq!(host(written).as_deref(), Ok(meant), "{written}");
+            assert_eq!(host(input).as_deref(), Ok(expected), "{input}");
         }
         assert!(host("manager-1:7000").is_err() && host("").is_err());
     }

@@ -6,17 +6,17 @@ pub fn parse_duration(text: &str) -> Result<u64, String> {
     let mut rest = text.as_str();
     while !rest.is_empty() {
         let digits = rest.find(|it: char| !it.is_ascii_digit());
-        let (number, behind) = rest.split_at(digits.ok_or_else(help)?);
+        let (number, suffix) = rest.split_at(digits.ok_or_else(help)?);
         let number: u64 = number.parse().map_err(|_| help())?;
-        let mut behind = behind.chars();
-        let unit = match behind.next() {
+        let mut suffix = suffix.chars();
+        let unit = match suffix.next() {
             Some('s') => 1,
             Some('m') => 60,
             Some('h') => 3_600,
             Some('d') => 86_400,
             _ => return Err(help()),
         };
-        rest = behind.as_str();
+        rest = suffix.as_str();
         let part = number.checked_mul(unit).ok_or_else(help)?;
         seconds = seconds.checked_add(part).ok_or_else(help)?;
     }
@@ -40,7 +40,7 @@ mod tests {
         ] {
             assert_eq!(parse_duration(text), Ok(seconds), "{text}");
         }
-        for wrong in [
+        for invalid in [
             "24",
             "",
             " ",
@@ -50,7 +50,7 @@ mod tests {
             "500ms",
             "99999999999999999999d",
         ] {
-            let error = parse_duration(wrong).expect_err(wrong);
+            let error = parse_duration(invalid).expect_err(invalid);
             assert!(error.contains("30d"), "{error}");
         }
     }

@@ -1,7 +1,7 @@
 use serde::de::DeserializeOwned;
 use serde_yaml_ng::{Mapping, Value};
 
-use crate::{Found, SettingsError, Sources, keys, text};
+use crate::{SettingsDiagnostics, SettingsError, SettingsSources, keys, text};
 
 /// This process's variables, as far as they are text.
 pub fn variables() -> impl Iterator<Item = (String, String)> {
@@ -22,38 +22,38 @@ pub fn without_empty_variables(command: clap::Command) -> clap::Command {
     command.mut_subcommands(without_empty_variables)
 }
 
-impl Sources {
+impl SettingsSources {
     /// Reads settings from variables. Empty ones are not set, unknown ones are told of and do nothing: whoever runs
     /// the program may have set them for something else.
     pub fn read_environment<P: Default + DeserializeOwned + clap::Args>(
         &self,
         variables: impl IntoIterator<Item = (String, String)>,
-        found: &mut Found,
+        diagnostics: &mut SettingsDiagnostics,
     ) -> P {
-        let known = keys::<P>();
+        let known_keys = keys::<P>();
         let mut map = Mapping::new();
         for (name, value) in variables {
             let Some(key) = name.strip_prefix(self.prefix).map(str::to_ascii_lowercase) else {
                 continue;
             };
-            let value = text::plain(&value);
+            let value = text::normalize_whitespace(&value);
             let value = value.trim();
             let is_other = self.other_variables.contains(&key.as_str());
-            if value.is_empty() || is_other || is_of_kubernetes(&key, value) {
+            if value.is_empty() || is_other || is_kubernetes_service_variable(&key, value) {
                 continue;
             }
-            if !known.contains(&key) {
-                let hint = self.hint(&key, &known);
-                found.warnings.push(format!(
+            if !known_keys.contains(&key) {
+                let hint = self.hint(&key, &known_keys);
+                diagnostics.warnings.push(format!(
                     "the environment variable {name} is ignored: there is no setting `{key}`; {hint}"
                 ));
                 continue;
             }
             match parse::<P>(&key, value) {
                 Ok(value) => drop(map.insert(key.into(), value)),
-                Err(error) => found.errors.push(SettingsError::Environment {
+                Err(error) => diagnostics.errors.push(SettingsError::Environment {
                     name,
-                    reason: self.told(&error.to_string(), &known),
+                    reason: self.friendly_message(&error.to_string(), &known_keys),
                 }),
             }
         }
@@ -64,38 +64,41 @@ impl Sources {
 
 /// As text where the setting is one, else as the number that it says.
 fn parse<P: DeserializeOwned>(key: &str, value: &str) -> Result<Value, serde_yaml_ng::Error> {
-    let fits = |value: &Value| {
-        let mut one = Mapping::new();
-        one.insert(key.into(), value.clone());
-        serde_yaml_ng::from_value::<P>(one.into()).map(drop)
+    let validate = |value: &Value| {
+        let mut mapping = Mapping::new();
+        mapping.insert(key.into(), value.clone());
+        serde_yaml_ng::from_value::<P>(mapping.into()).map(drop)
     };
     let text = Value::String(value.into());
-    let Err(error) = fits(&text) else {
+    let Err(error) = validate(&text) else {
         return Ok(text);
     };
     match serde_yaml_ng::from_str::<Value>(value) {
-        Ok(number @ Value::Number(_)) => fits(&number).map(|()| number),
+        Ok(number @ Value::Number(_)) => validate(&number).map(|()| number),
         _ => Err(error),
     }
 }
 
 /// Kubernetes gives each container the addresses of all services, named after them: `krakend-node` has
 /// `KRAKEND_NODE_SERVICE_HOST` and, as Docker's links did, `KRAKEND_NODE_PORT=tcp://10.0.0.1:8080`.
-fn is_of_kubernetes(key: &str, value: &str) -> bool {
-    let ends = |end: &str| key == end || key.ends_with(&format!("_{end}"));
+fn is_kubernetes_service_variable(key: &str, value: &str) -> bool {
+    let ends_with = |end: &str| key == end || key.ends_with(&format!("_{end}"));
     let has = |part: &str| key.starts_with(part) || key.contains(&format!("_{part}"));
     let is_url = ["tcp://", "udp://", "sctp://"]
         .iter()
         .any(|it| value.starts_with(it));
-    let of_port = key.rsplit_once("port_").is_some_and(|(_, rest)| {
-        let mut words = rest.split('_');
-        let number = words.next().is_some_and(|it| it.parse::<u16>().is_ok());
+    let is_port_detail = key.rsplit_once("port_").is_some_and(|(_, rest)| {
+        let mut segments = rest.split('_');
+        let number = segments.next().is_some_and(|it| it.parse::<u16>().is_ok());
         number
-            && words
+            && segments
                 .next()
                 .is_some_and(|it| ["tcp", "udp", "sctp"].contains(&it))
     });
-    ends("service_host") || has("service_port") || of_port || (ends("port") && is_url)
+    ends_with("service_host")
+        || has("service_port")
+        || is_port_detail
+        || (ends_with("port") && is_url)
 }
 
 #[cfg(test)]
@@ -103,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_kubernetes_says_of_its_services_is_no_setting() {
+    fn kubernetes_service_variables_are_not_settings() {
         for (key, value) in [
             ("port", "tcp://10.0.0.1:8080"),
             ("service_host", "10.0.0.1"),
@@ -119,14 +122,14 @@ mod tests {
             ("api_service_host", "10.0.0.1"),
             ("api_port_7080_tcp_addr", "10.0.0.1"),
         ] {
-            assert!(is_of_kubernetes(key, value), "{key}");
+            assert!(is_kubernetes_service_variable(key, value), "{key}");
         }
         for (key, value) in [
             ("port", "8080"),
             ("listen", "tcp://10.0.0.1:8080"),
             ("support_7_a", ""),
         ] {
-            assert!(!is_of_kubernetes(key, value), "{key}");
+            assert!(!is_kubernetes_service_variable(key, value), "{key}");
         }
     }
 }

@@ -5,14 +5,14 @@ use std::{io::Read, net::Ipv6Addr, path::Path};
 use serde::de::DeserializeOwned;
 use serde_yaml_ng::Value;
 
-use crate::{Found, SettingsError, Sources, decode, keys, text};
+use crate::{SettingsDiagnostics, SettingsError, SettingsSources, decode, keys, text};
 
 /// Largest file that is read.
-const MAX_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Errors that are told at once.
 const MAX_ERRORS: usize = 20;
 /// As errors call them, and as people do.
-const TYPES: [(&str, &str); 5] = [
+const TYPE_DESCRIPTIONS: [(&str, &str); 5] = [
     ("u32", "a whole number"),
     ("u64", "a whole number"),
     ("usize", "a whole number"),
@@ -20,45 +20,49 @@ const TYPES: [(&str, &str); 5] = [
     ("a sequence", "a list, such as [one, another]"),
 ];
 
-impl Sources {
+impl SettingsSources {
     /// Reads a file that was named, so it must exist, or the usual one, which may be missing. What is wrong with it is found,
     /// and the rest is read.
     pub fn read_file<P: Default + DeserializeOwned + clap::Args>(
         &self,
-        named: Option<&Path>,
-        found: &mut Found,
+        explicit_path: Option<&Path>,
+        diagnostics: &mut SettingsDiagnostics,
     ) -> P {
-        let path = named.unwrap_or(Path::new(self.file));
-        let wrong = |reason: String| SettingsError::File {
+        let path = explicit_path.unwrap_or(Path::new(self.file));
+        let file_error = |reason: String| SettingsError::File {
             path: path.into(),
             reason,
         };
-        let bytes = match read(path) {
+        let bytes = match read_limited(path) {
             Ok(bytes) => bytes,
-            Err(error) if named.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
+            Err(error)
+                if explicit_path.is_none() && error.kind() == std::io::ErrorKind::NotFound =>
+            {
                 return P::default();
             }
             Err(source) => {
                 let path = path.into();
-                found
+                diagnostics
                     .errors
                     .push(SettingsError::Unreadable { path, source });
                 return P::default();
             }
         };
-        if bytes.len() as u64 > MAX_BYTES {
-            let reason = format!("it has more than {MAX_BYTES} bytes: is it a settings file?");
-            found.errors.push(wrong(reason));
+        if bytes.len() as u64 > MAX_FILE_BYTES {
+            let reason = format!("it has more than {MAX_FILE_BYTES} bytes: is it a settings file?");
+            diagnostics.errors.push(file_error(reason));
             return P::default();
         }
         match decode(&bytes) {
             Ok(text) => {
                 let (settings, reasons) = self.parse(&text, &keys::<P>());
-                found.errors.extend(reasons.into_iter().map(wrong));
+                diagnostics
+                    .errors
+                    .extend(reasons.into_iter().map(file_error));
                 settings
             }
             Err(error) => {
-                found.errors.push(wrong(error.to_string()));
+                diagnostics.errors.push(file_error(error.to_string()));
                 P::default()
             }
         }
@@ -68,9 +72,9 @@ impl Sources {
     fn parse<P: Default + DeserializeOwned>(
         &self,
         text: &str,
-        known: &[String],
+        known_keys: &[String],
     ) -> (P, Vec<String>) {
-        let mut text = meant(text, known);
+        let mut text = normalize(text, known_keys);
         if text.trim().is_empty() {
             return (P::default(), Vec::new());
         }
@@ -88,12 +92,12 @@ impl Sources {
                 Err(error) => error,
             };
             // The parser names every place but the very first.
-            let first = match error.to_string().contains(" at line ") {
+            let default_location = match error.to_string().contains(" at line ") {
                 true => "",
                 false => " at line 1 column 1",
             };
-            reasons.push(self.told(&format!("{error}{first}"), known));
-            let rest = without(&text, error.location().map_or(1, |it| it.line()));
+            reasons.push(self.friendly_message(&format!("{error}{default_location}"), known_keys));
+            let rest = blank_out_key(&text, error.location().map_or(1, |it| it.line()));
             match Some(rest).filter(|rest| *rest != text && reasons.len() < MAX_ERRORS) {
                 Some(rest) => text = rest,
                 None => return (P::default(), reasons),
@@ -102,58 +106,68 @@ impl Sources {
     }
 
     /// Without the names of Rust's types, and with the key that was probably meant instead of all that there are.
-    pub(crate) fn told(&self, reason: &str, known: &[String]) -> String {
+    pub(crate) fn friendly_message(&self, reason: &str, known_keys: &[String]) -> String {
         let Some((before, key)) = reason.split_once("unknown field `") else {
-            return TYPES.iter().fold(reason.to_owned(), |text, (name, told)| {
-                text.replace(&format!("expected {name}"), &format!("expected {told}"))
-            });
+            return TYPE_DESCRIPTIONS.iter().fold(
+                reason.to_owned(),
+                |text, (name, description)| {
+                    text.replace(
+                        &format!("expected {name}"),
+                        &format!("expected {description}"),
+                    )
+                },
+            );
         };
         let key = key.split('`').next().unwrap_or_default();
-        let place = reason.rfind(" at line ").map_or("", |at| &reason[at..]);
+        let location = reason
+            .rfind(" at line ")
+            .map_or("", |index| &reason[index..]);
         if let Some((_, file)) = self.secrets.iter().find(|(secret, _)| *secret == key) {
             return format!(
-                "{before}`{key}`{place} is a secret and does not belong in a settings file: put it in a file named by `{file}`, or in the environment"
+                "{before}`{key}`{location} is a secret and does not belong in a settings file: put it in a file named by `{file}`, or in the environment"
             );
         }
-        let hint = self.hint(key, known);
-        format!("{before}there is no setting `{key}`{place}; {hint}")
+        let hint = self.hint(key, known_keys);
+        format!("{before}there is no setting `{key}`{location}; {hint}")
     }
 }
 
 /// One byte more than is taken, so that it is noticed.
-fn read(path: &Path) -> std::io::Result<Vec<u8>> {
+fn read_limited(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path)?;
-    file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
 /// The text without slips of editors and fingers that leave no doubt.
-fn meant(text: &str, known: &[String]) -> String {
-    let text = text::plain(text);
-    let lines = text.split('\n').map(|line| line_as_meant(line, known));
+fn normalize(text: &str, known_keys: &[String]) -> String {
+    let text = text::normalize_whitespace(text);
+    let lines = text
+        .split('\n')
+        .map(|line| normalize_line(line, known_keys));
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn line_as_meant(line: &str, known: &[String]) -> String {
-    let inside = line.trim_start();
-    let begin = &line[..line.len() - inside.len()];
+fn normalize_line(line: &str, known_keys: &[String]) -> String {
+    let content = line.trim_start();
+    let indent = &line[..line.len() - content.len()];
     // YAML takes no tab where a line begins.
-    let mut line = begin.replace('\t', "  ") + &inside.replace('\t', " ");
+    let mut line = indent.replace('\t', "  ") + &content.replace('\t', " ");
     let Some((key, value)) = line.split_once(':') else {
-        return quoted_ipv6(&line);
+        return quote_ipv6(&line);
     };
     let key = key.trim_matches(['"', '\'']);
-    if !known.iter().any(|it| it == key) {
-        return quoted_ipv6(&line);
+    if !known_keys.iter().any(|it| it == key) {
+        return quote_ipv6(&line);
     }
     let value = value.trim();
-    let inside = ['"', '\''].into_iter().find_map(|quote| {
-        let (inside, rest) = value.strip_prefix(quote)?.split_once(quote)?;
-        let is_all = rest.is_empty() || rest.trim_start().starts_with('#');
-        is_all.then_some(inside.trim())
+    let content = ['"', '\''].into_iter().find_map(|quote| {
+        let (content, rest) = value.strip_prefix(quote)?.split_once(quote)?;
+        let is_whole_value = rest.is_empty() || rest.trim_start().starts_with('#');
+        is_whole_value.then_some(content.trim())
     });
-    line = match inside {
+    line = match content {
         // Nothing is set.
         Some("") => String::new(),
         // A number in quotes is one.
@@ -162,21 +176,21 @@ fn line_as_meant(line: &str, known: &[String]) -> String {
         }
         _ => format!("{key}: {value}"),
     };
-    quoted_ipv6(&line)
+    quote_ipv6(&line)
 }
 
 /// `[fd00::1]:7000` would be a list to YAML.
-fn quoted_ipv6(line: &str) -> String {
-    let (mut done, mut rest) = (String::new(), line);
-    while let Some(at) = rest.find('[') {
-        let (before, from) = rest.split_at(at);
-        done.push_str(before);
+fn quote_ipv6(line: &str) -> String {
+    let (mut output, mut rest) = (String::new(), line);
+    while let Some(index) = rest.find('[') {
+        let (before, from) = rest.split_at(index);
+        output.push_str(before);
         let address = from[1..].split_once(']').map(|it| it.0);
         let is_address = address.is_some_and(|it| it.parse::<Ipv6Addr>().is_ok());
-        let is_free = done.ends_with([' ', '[', ',', '\t'])
-            && done.matches('"').count() % 2 == 0
-            && done.matches('\'').count() % 2 == 0;
-        let end = match (is_address && is_free, address) {
+        let is_unquoted = output.ends_with([' ', '[', ',', '\t'])
+            && output.matches('"').count() % 2 == 0
+            && output.matches('\'').count() % 2 == 0;
+        let end = match (is_address && is_unquoted, address) {
             (true, Some(address)) => {
                 let port = &from[address.len() + 2..];
                 let port = port.strip_prefix(':').map_or(0, |port| {
@@ -187,27 +201,30 @@ fn quoted_ipv6(line: &str) -> String {
             _ => 1,
         };
         match end {
-            1 => done.push('['),
-            end => done.push_str(&format!("\"{}\"", &from[..end])),
+            1 => output.push('['),
+            end => output.push_str(&format!("\"{}\"", &from[..end])),
         }
         rest = &from[end..];
     }
-    done + rest
+    output + rest
 }
 
 /// The text without the key to which a line (from 1) belongs; the others stay on their lines.
-fn without(text: &str, line: usize) -> String {
-    let begins = |line: &str| !line.is_empty() && !line.starts_with([' ', '#', '-', ']', '}']);
+fn blank_out_key(text: &str, line: usize) -> String {
+    let starts_key = |line: &str| !line.is_empty() && !line.starts_with([' ', '#', '-', ']', '}']);
     let lines: Vec<&str> = text.split('\n').collect();
-    let at = line.clamp(1, lines.len()) - 1;
-    let first = (0..=at).rev().find(|at| begins(lines[*at])).unwrap_or(0);
-    let next = (first + 1..lines.len()).find(|at| begins(lines[*at]));
+    let index = line.clamp(1, lines.len()) - 1;
+    let first = (0..=index)
+        .rev()
+        .find(|index| starts_key(lines[*index]))
+        .unwrap_or(0);
+    let next = (first + 1..lines.len()).find(|index| starts_key(lines[*index]));
     let next = next.unwrap_or(lines.len());
-    let kept = lines.iter().enumerate().map(|(at, line)| match at {
-        at if (first..next).contains(&at) => "",
+    let remaining = lines.iter().enumerate().map(|(index, line)| match index {
+        index if (first..next).contains(&index) => "",
         _ => line,
     });
-    kept.collect::<Vec<_>>().join("\n")
+    remaining.collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]

@@ -8,16 +8,16 @@ use std::{
 };
 
 /// What came on standard input. It comes once, and programs look at their files again.
-static INPUT: OnceLock<Vec<u8>> = OnceLock::new();
+static CACHED_STDIN: OnceLock<Vec<u8>> = OnceLock::new();
 
 /// Whether a path stands for standard input or output.
-pub fn is_standard(path: &Path) -> bool {
+pub fn is_stdio(path: &Path) -> bool {
     path == Path::new("-")
 }
 
 /// Whether there is something to read: a file, or standard input where the path is `-`.
 pub fn exists(path: &Path) -> bool {
-    is_standard(path) || path.exists()
+    is_stdio(path) || path.exists()
 }
 
 /// What a file holds, or standard input where the path is `-`.
@@ -25,10 +25,10 @@ pub fn exists(path: &Path) -> bool {
 /// # Errors
 /// It cannot be read, or nothing came.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    if !is_standard(path) {
+    if !is_stdio(path) {
         return fs::read(path);
     }
-    if let Some(bytes) = INPUT.get() {
+    if let Some(bytes) = CACHED_STDIN.get() {
         return Ok(bytes.clone());
     }
     let mut bytes = Vec::new();
@@ -38,6 +38,6 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
             ErrorKind::UnexpectedEof,
             "standard input is empty",
         )),
-        false => Ok(INPUT.get_or_init(|| bytes).clone()),
+        false => Ok(CACHED_STDIN.get_or_init(|| bytes).clone()),
     }
 }

@@ -2,33 +2,34 @@
 //! that is certain, else refused with what, where and what to do.
 
 mod address;
+mod diagnostics;
 mod duration;
 mod environment;
 mod file;
 mod input;
 mod list;
 mod nearest;
-mod problem;
 mod secret;
 mod text;
 mod value;
 
 pub use address::{bind_address, host, host_and_port, listen_address};
+pub use diagnostics::{InvalidSettingsError, SettingsDiagnostics, SettingsError};
 pub use duration::parse_duration;
 pub use environment::{variables, without_empty_variables};
-pub use input::{exists, is_standard, read};
-pub use list::list;
+pub use input::{exists, is_stdio, read};
+pub use list::parse_list;
 pub use nearest::nearest;
-pub use problem::{Found, SettingsError, WrongSettings};
 pub use secret::{
-    Secret, SecretError, hide_output, one_word, read_secret, read_token, secret_words,
+    LoadedSecret, SecretError, read_secret, read_token, restrict_stdout_permissions, split_secrets,
+    strip_whitespace,
 };
-pub use text::{TextError, decode, read_text};
+pub use text::{TextEncodingError, decode, read_text};
 pub use value::{choice, socket_address, texts, yes_or_no};
 
 /// Where one program's settings come from beside its command line.
 #[derive(Clone, Copy, Debug)]
-pub struct Sources {
+pub struct SettingsSources {
     /// The program, whose `--help` lists all settings.
     pub program: &'static str,
     /// What its variables begin with.
@@ -48,13 +49,13 @@ pub fn keys<P: clap::Args>() -> Vec<String> {
     flags.collect()
 }
 
-impl Sources {
+impl SettingsSources {
     /// What was probably meant by a name that is no setting's.
     fn hint(&self, key: &str, known: &[String]) -> String {
         let known = || known.iter().map(String::as_str);
-        let begun = |known: &&str| !key.is_empty() && known.starts_with(key);
-        match known().find(begun).or_else(|| nearest(key, known())) {
-            Some(meant) => format!("did you mean `{meant}`?"),
+        let has_prefix = |known: &&str| !key.is_empty() && known.starts_with(key);
+        match known().find(has_prefix).or_else(|| nearest(key, known())) {
+            Some(suggestion) => format!("did you mean `{suggestion}`?"),
             None => format!("`{} --help` lists all", self.program),
         }
     }

@@ -1,12 +1,13 @@
 use crate::text::is_invisible;
 
 /// The items of a list, however it was written: `a,b`, `a, b,`, a line for each, `["a", "b"]`, or as several items.
-pub fn list(given: &[String]) -> Vec<String> {
+pub fn parse_list(values: &[String]) -> Vec<String> {
     let mut items = Vec::new();
-    for text in given {
-        let is_between = |it: char| it.is_whitespace() || is_invisible(it) || ",;\"'".contains(it);
-        let words = without_brackets(text.trim()).split(is_between);
-        items.extend(words.filter(|it| !it.is_empty()).map(str::to_owned));
+    for text in values {
+        let is_separator =
+            |it: char| it.is_whitespace() || is_invisible(it) || ",;\"'".contains(it);
+        let parts = without_brackets(text.trim()).split(is_separator);
+        items.extend(parts.filter(|it| !it.is_empty()).map(str::to_owned));
     }
     items
 }
@@ -40,9 +41,9 @@ mod tests {
             ("", &[]),
             (" , ", &[]),
         ] {
-            assert_eq!(list(&[text.to_owned()]), items, "{text:?}");
+            assert_eq!(parse_list(&[text.to_owned()]), items, "{text:?}");
         }
         let several = ["a:1,".to_owned(), " b:2".to_owned()];
-        assert_eq!(list(&several), ["a:1", "b:2"]);
+        assert_eq!(parse_list(&several), ["a:1", "b:2"]);
     }
 }

@@ -1,11 +1,11 @@
 /// The known name that is nearest to what was typed, when it is near enough for a typing error.
 pub fn nearest<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let plain = |name: &str| name.to_lowercase().replace('-', "_");
-    let typed = plain(typed);
-    let distance = |name: &str| strsim::damerau_levenshtein(&typed, &plain(name));
+    let normalize = |name: &str| name.to_lowercase().replace('-', "_");
+    let typed = normalize(typed);
+    let distance = |name: &str| strsim::damerau_levenshtein(&typed, &normalize(name));
     let best = known.into_iter().min_by_key(|name| distance(name))?;
-    let allowed = typed.chars().count().max(3) / 3;
-    (distance(best) <= allowed).then_some(best)
+    let max_distance = typed.chars().count().max(3) / 3;
+    (distance(best) <= max_distance).then_some(best)
 }
 
 #[cfg(test)]
@@ -13,7 +13,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_of_the_finger_finds_its_word_and_another_word_none() {
+    fn a_typo_gets_a_suggestion_and_an_unrelated_name_does_not() {
         let known = ["seed", "data_dir", "listen", "api_listen", "gossip_listen"];
         let table = [
             ("sed", Some("seed")),
@@ -26,8 +26,8 @@ mod tests {
             ("replicas", None),
             ("", None),
         ];
-        for (word, expected) in table {
-            assert_eq!(nearest(word, known), expected, "{word}");
+        for (typed, expected) in table {
+            assert_eq!(nearest(typed, known), expected, "{typed}");
         }
     }
 }

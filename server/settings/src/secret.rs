@@ -14,16 +14,16 @@ use std::{
 
 use zeroize::Zeroizing;
 
-use crate::{TextError, decode, is_standard, read, text};
+use crate::{TextEncodingError, decode, is_stdio, read, text};
 
 /// Tokens have some hundred characters, keys some thousand.
-const MAX_BYTES: u64 = 64 << 10;
+const MAX_FILE_BYTES: u64 = 64 << 10;
 /// What others than owner and group may do.
-const OTHERS: u32 = 0o006;
-const GROUP: u32 = 0o060;
+const OTHERS_READ_WRITE: u32 = 0o006;
+const GROUP_READ_WRITE: u32 = 0o060;
 
 /// A file's text. It is never printed.
-pub struct Secret {
+pub struct LoadedSecret {
     pub text: Zeroizing<String>,
     /// Who else may read it, where somebody may.
     pub warning: Option<String>,
@@ -47,7 +47,10 @@ pub enum SecretError {
     #[error("{} is too large for a secret", .0.display())]
     TooLarge(PathBuf),
     #[error("{} is no text: {reason}", path.display())]
-    NoText { path: PathBuf, reason: TextError },
+    NotText {
+        path: PathBuf,
+        reason: TextEncodingError,
+    },
 }
 
 /// A setting that takes a file's name is easily given the secret itself, which must not reach a log.
@@ -74,8 +77,8 @@ impl SecretError {
 ///
 /// # Errors
 /// The file is missing, empty, readable by everybody, or no text.
-pub fn read_secret(path: &Path) -> Result<Secret, SecretError> {
-    read_unless(path, OTHERS)
+pub fn read_secret(path: &Path) -> Result<LoadedSecret, SecretError> {
+    read_with_mode_check(path, OTHERS_READ_WRITE)
 }
 
 /// Reads a token, which opens less than the group's secret and can be revoked. Scripts and mounted volumes often leave such a file
@@ -83,110 +86,113 @@ pub fn read_secret(path: &Path) -> Result<Secret, SecretError> {
 ///
 /// # Errors
 /// The file is missing, empty, or no text.
-pub fn read_token(path: &Path) -> Result<Secret, SecretError> {
-    read_unless(path, 0)
+pub fn read_token(path: &Path) -> Result<LoadedSecret, SecretError> {
+    read_with_mode_check(path, 0)
 }
 
-fn read_unless(path: &Path, open_to: u32) -> Result<Secret, SecretError> {
+fn read_with_mode_check(path: &Path, forbidden_mode: u32) -> Result<LoadedSecret, SecretError> {
     let unreadable = |source| SecretError::Unreadable {
         path: path.into(),
         source,
     };
     // A pipe or a terminal has no readers but this one.
-    let (mode, file): (u32, Box<dyn Read>) = if is_standard(path) {
+    let (mode, file): (u32, Box<dyn Read>) = if is_stdio(path) {
         let input = read(path).map(Zeroizing::new).map_err(unreadable)?;
         (0o600, Box::new(Cursor::new(input)))
     } else {
         let file = File::open(path).map_err(unreadable)?;
-        let about = file.metadata().map_err(unreadable)?;
-        let mode = about.permissions().mode() & 0o777;
-        let mode = if about.is_file() { mode } else { 0o600 };
+        let metadata = file.metadata().map_err(unreadable)?;
+        let mode = metadata.permissions().mode() & 0o777;
+        let mode = if metadata.is_file() { mode } else { 0o600 };
         // Another account's file can reach this process only through its group, as with Kubernetes' `fsGroup`.
-        let mode = if about.uid() == rustix::process::geteuid().as_raw() {
+        let mode = if metadata.uid() == rustix::process::geteuid().as_raw() {
             mode
         } else {
-            mode & !GROUP
+            mode & !GROUP_READ_WRITE
         };
         (mode, Box::new(file))
     };
-    if mode & open_to != 0 {
+    if mode & forbidden_mode != 0 {
         let path = path.into();
         return Err(SecretError::TooOpen { path, mode });
     }
     let mut bytes = Zeroizing::new(Vec::new());
-    file.take(MAX_BYTES + 1)
+    file.take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut bytes)
         .map_err(unreadable)?;
-    if bytes.len() as u64 > MAX_BYTES {
+    if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(SecretError::TooLarge(path.into()));
     }
     let text = decode(&bytes).map(Zeroizing::new);
-    let text = text.map_err(|reason| SecretError::NoText {
+    let text = text.map_err(|reason| SecretError::NotText {
         path: path.into(),
         reason,
     })?;
-    let text = Zeroizing::new(text::plain(&text));
+    let text = Zeroizing::new(text::normalize_whitespace(&text));
     if text.trim().is_empty() {
         return Err(SecretError::Empty(path.into()));
     }
     let warning = match mode {
-        _ if mode & OTHERS != 0 => Some(format!(
+        _ if mode & OTHERS_READ_WRITE != 0 => Some(format!(
             "{0} holds a token, and everybody on this machine may read it (mode {mode:o}): run `chmod 600 {0}`",
             path.display()
         )),
-        _ if mode & GROUP != 0 => Some(format!(
+        _ if mode & GROUP_READ_WRITE != 0 => Some(format!(
             "{} holds a secret, and its group may read it (mode {mode:o}): make sure that nobody else is in that group",
             path.display()
         )),
         _ => None,
     };
-    if let Some(warning) = warning.as_ref().filter(|_| is_new(path)) {
+    if let Some(warning) = warning.as_ref().filter(|_| is_first_warning(path)) {
         tracing::warn!("{warning}");
     }
-    Ok(Secret { text, warning })
+    Ok(LoadedSecret { text, warning })
 }
 
 /// Before a secret is printed: `… > token` makes a file that everybody may read.
-pub fn hide_output() {
+pub fn restrict_stdout_permissions() {
     if let Ok(output) = std::io::stdout().as_fd().try_clone_to_owned() {
-        hide(&output.into());
+        restrict_permissions(&output.into());
     }
 }
 
-fn hide(file: &File) {
-    let about = file.metadata();
-    let Some(about) = about.ok().filter(std::fs::Metadata::is_file) else {
+fn restrict_permissions(file: &File) {
+    let metadata = file.metadata();
+    let Some(metadata) = metadata.ok().filter(std::fs::Metadata::is_file) else {
         return;
     };
-    let mode = about.permissions().mode();
-    if mode & OTHERS != 0 {
+    let mode = metadata.permissions().mode();
+    if mode & OTHERS_READ_WRITE != 0 {
         // Somebody else's file stays as its owner wants it.
         let _ = file.set_permissions(Permissions::from_mode(mode & !0o007));
     }
 }
 
 /// Some files are read again and again.
-fn is_new(path: &Path) -> bool {
-    static TOLD: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-    told.insert(path.into())
+fn is_first_warning(path: &Path) -> bool {
+    static WARNED_PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    let mut warned = WARNED_PATHS.lock().unwrap_or_else(PoisonError::into_inner);
+    warned.insert(path.into())
 }
 
 /// The secrets of a file or variable that may hold several, separated by lines, blanks or commas. Lines that begin with `#` are comments.
-pub fn secret_words(text: &str) -> Vec<Zeroizing<String>> {
+pub fn split_secrets(text: &str) -> Vec<Zeroizing<String>> {
     let lines = text
         .lines()
         .filter(|line| !line.trim_start().starts_with('#'));
-    let words = lines.flat_map(|line| line.split(|it: char| it.is_whitespace() || it == ','));
-    words.map(one_word).filter(|it| !it.is_empty()).collect()
+    let parts = lines.flat_map(|line| line.split(|it: char| it.is_whitespace() || it == ','));
+    parts
+        .map(strip_whitespace)
+        .filter(|it| !it.is_empty())
+        .collect()
 }
 
 /// A token without what came along when it was copied: line ends, also within it, and blanks.
-pub fn one_word(text: &str) -> Zeroizing<String> {
-    let seen = text
+pub fn strip_whitespace(text: &str) -> Zeroizing<String> {
+    let visible = text
         .chars()
         .filter(|it| !it.is_whitespace() && !text::is_invisible(*it));
-    Zeroizing::new(seen.collect())
+    Zeroizing::new(visible.collect())
 }
 
 #[cfg(test)]
@@ -208,7 +214,7 @@ mod tests {
             assert_eq!(secret.text.as_str(), "abc\n");
             assert_eq!(secret.warning.is_some(), warns, "{mode:o}");
         }
-        for (bytes, mode, says) in [
+        for (bytes, mode, expected) in [
             (&b"abc"[..], 0o644, "chmod 600"),
             (b"abc", 0o604, "mode 604"),
             (b" \r\n", 0o600, "is empty"),
@@ -217,7 +223,10 @@ mod tests {
             (&[b'a'; 70_000], 0o600, "too large"),
         ] {
             let error = read(bytes, mode).err().expect("refused").to_string();
-            assert!(error.contains(says) && !error.contains("abc"), "{error}");
+            assert!(
+                error.contains(expected) && !error.contains("abc"),
+                "{error}"
+            );
             assert!(error.contains("token"), "{error}");
         }
         std::fs::write(&path, "abc").expect("written");
@@ -231,18 +240,18 @@ mod tests {
     #[test]
     fn a_file_into_which_a_secret_is_printed_is_no_longer_for_everybody() {
         let file = tempfile::tempfile().expect("a file");
-        for (mode, left) in [(0o644, 0o640), (0o666, 0o660), (0o600, 0o600)] {
+        for (mode, expected) in [(0o644, 0o640), (0o666, 0o660), (0o600, 0o600)] {
             file.set_permissions(Permissions::from_mode(mode))
                 .expect("set");
-            hide(&file);
-            let about = file.metadata().expect("there");
-            assert_eq!(about.permissions().mode() & 0o777, left, "{mode:o}");
+            restrict_permissions(&file);
+            let metadata = file.metadata().expect("there");
+            assert_eq!(metadata.permissions().mode() & 0o777, expected, "{mode:o}");
         }
     }
 
     #[test]
     fn a_token_that_was_wrapped_on_its_way_is_whole_again() {
-        let token = one_word("\u{feff} kjt1.abc\r\n  def\u{200b}\u{a0}\n");
+        let token = strip_whitespace("\u{feff} kjt1.abc\r\n  def\u{200b}\u{a0}\n");
         assert_eq!(token.as_str(), "kjt1.abcdef");
     }
 

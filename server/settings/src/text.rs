@@ -4,24 +4,24 @@ use std::{io, path::Path};
 
 /// Bytes that are no text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TextError {
+pub enum TextEncodingError {
     #[error("it is not UTF-8 (byte {0}): save it as UTF-8")]
     NotUtf8(usize),
     #[error("it is not valid UTF-16: save it as UTF-8")]
-    BrokenUtf16,
+    InvalidUtf16,
 }
 
 /// UTF-8 with or without a mark in front, and UTF-16 with one, as Windows' editors and shells write it.
 ///
 /// # Errors
 /// It is neither.
-pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
+pub fn decode(bytes: &[u8]) -> Result<String, TextEncodingError> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
         let text = String::from_utf16(&units).ok();
         text.filter(|_| rest.is_empty())
-            .ok_or(TextError::BrokenUtf16)
+            .ok_or(TextEncodingError::InvalidUtf16)
     };
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
@@ -30,7 +30,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
             let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
             let text = std::str::from_utf8(bytes);
             text.map(str::to_owned)
-                .map_err(|error| TextError::NotUtf8(error.valid_up_to()))
+                .map_err(|error| TextEncodingError::NotUtf8(error.valid_up_to()))
         }
     }
 }
@@ -42,7 +42,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
 pub fn read_text(path: &Path) -> io::Result<String> {
     let text = decode(&crate::read(path)?);
     let text = text.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok(plain(&text))
+    Ok(normalize_whitespace(&text))
 }
 
 /// Characters that nobody sees: zero-width ones, and marks of an encoding within the text.
@@ -54,15 +54,16 @@ pub fn is_invisible(character: char) -> bool {
 }
 
 /// Every line end as `\n`, every blank as the common one, and nothing that is not seen.
-pub fn plain(text: &str) -> String {
+pub fn normalize_whitespace(text: &str) -> String {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let seen = text.chars().filter(|it| !is_invisible(*it));
-    seen.map(|it| match it {
-        '\n' | '\t' => it,
-        it if it.is_whitespace() => ' ',
-        it => it,
-    })
-    .collect()
+    let visible = text.chars().filter(|it| !is_invisible(*it));
+    visible
+        .map(|it| match it {
+            '\n' | '\t' => it,
+            it if it.is_whitespace() => ' ',
+            it => it,
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -71,9 +72,9 @@ mod tests {
 
     #[test]
     fn text_is_read_as_windows_saves_it() {
-        let utf16 = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
+        let utf16 = |bom: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
             let text = "näme".encode_utf16().flat_map(bytes);
-            mark.into_iter().chain(text).collect::<Vec<u8>>()
+            bom.into_iter().chain(text).collect::<Vec<u8>>()
         };
         for bytes in [
             "näme".as_bytes().to_vec(),
@@ -83,8 +84,8 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok("näme"), "{bytes:?}");
         }
-        assert_eq!(decode(b"n\xe4me"), Err(TextError::NotUtf8(1)));
-        assert_eq!(decode(b"\xff\xfea"), Err(TextError::BrokenUtf16));
-        assert_eq!(plain("a\r\n\u{a0}b\u{200b}\rc"), "a\n b\nc");
+        assert_eq!(decode(b"n\xe4me"), Err(TextEncodingError::NotUtf8(1)));
+        assert_eq!(decode(b"\xff\xfea"), Err(TextEncodingError::InvalidUtf16));
+        assert_eq!(normalize_whitespace("a\r\n\u{a0}b\u{200b}\rc"), "a\n b\nc");
     }
 }

@@ -11,9 +11,9 @@ use serde::{
 ///
 /// # Errors
 /// It is neither.
-pub fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
-    struct Texts;
-    impl<'de> Visitor<'de> for Texts {
+pub fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+    struct StringListVisitor;
+    impl<'de> Visitor<'de> for StringListVisitor {
         type Value = Option<Vec<String>>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -36,15 +36,17 @@ pub fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, 
             Ok(Some(texts))
         }
     }
-    from.deserialize_any(Texts)
+    deserializer.deserialize_any(StringListVisitor)
 }
 
 /// An address of this machine with a port.
 ///
 /// # Errors
 /// It is none.
-pub fn socket_address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::Error> {
-    from.deserialize_option(Text(crate::bind_address))
+pub fn socket_address<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<SocketAddr>, D::Error> {
+    deserializer.deserialize_option(ParsingVisitor(crate::bind_address))
 }
 
 /// One of a flag's words, in capitals as well.
@@ -52,14 +54,15 @@ pub fn socket_address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Socke
 /// # Errors
 /// It is none of them; they are named.
 pub fn choice<'de, D: Deserializer<'de>, T: clap::ValueEnum>(
-    from: D,
+    deserializer: D,
 ) -> Result<Option<T>, D::Error> {
-    from.deserialize_option(Text(|text: &str| {
+    deserializer.deserialize_option(ParsingVisitor(|text: &str| {
         T::from_str(text.trim(), true).map_err(|_| {
-            let words = T::value_variants().iter();
-            let words = words.filter_map(|it| Some(it.to_possible_value()?.get_name().to_owned()));
-            let words = words.collect::<Vec<_>>().join(" or ");
-            format!("{text:?} is unknown, use {words}")
+            let choices = T::value_variants().iter();
+            let choices =
+                choices.filter_map(|it| Some(it.to_possible_value()?.get_name().to_owned()));
+            let choices = choices.collect::<Vec<_>>().join(" or ");
+            format!("{text:?} is unknown, use {choices}")
         })
     }))
 }
@@ -68,8 +71,8 @@ pub fn choice<'de, D: Deserializer<'de>, T: clap::ValueEnum>(
 ///
 /// # Errors
 /// It is none of them.
-pub fn yes_or_no<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::Error> {
-    from.deserialize_option(Text(|text: &str| {
+pub fn yes_or_no<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
+    deserializer.deserialize_option(ParsingVisitor(|text: &str| {
         match text.trim().to_lowercase().as_str() {
             "true" | "yes" | "on" | "1" => Ok(true),
             "false" | "no" | "off" | "0" => Ok(false),
@@ -79,9 +82,9 @@ pub fn yes_or_no<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::
 }
 
 /// Reads a text where it stands, so that an error has its place.
-struct Text<T>(fn(&str) -> Result<T, String>);
+struct ParsingVisitor<T>(fn(&str) -> Result<T, String>);
 
-impl<'de, T> Visitor<'de> for Text<T> {
+impl<'de, T> Visitor<'de> for ParsingVisitor<T> {
     type Value = Option<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,8 +99,8 @@ impl<'de, T> Visitor<'de> for Text<T> {
         Ok(None)
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        from.deserialize_str(self)
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_str(self)
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {

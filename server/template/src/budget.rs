@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use crate::ErrorKind;
+use crate::TemplateErrorKind;
 use crate::error::Result;
 
 /// Template calls, blocks and parentheses that are being executed at once. Together with
@@ -20,13 +20,13 @@ const MAX_ITEMS: usize = 1_000_000;
 const MAX_ALLOCATED_BYTES: usize = 256 << 20;
 
 /// The time and memory that a rendering has left.
-pub(crate) struct Budget {
+pub(crate) struct RenderBudget {
     started: Instant,
     timeout: Duration,
     allocated_bytes: Cell<usize>,
 }
 
-impl Budget {
+impl RenderBudget {
     pub fn new(timeout: Duration) -> Self {
         Self {
             started: Instant::now(),
@@ -37,7 +37,7 @@ impl Budget {
 
     pub fn check_time(&self) -> Result<()> {
         if self.started.elapsed() > self.timeout {
-            return Err(ErrorKind::Limit(format!(
+            return Err(TemplateErrorKind::Limit(format!(
                 "rendering exceeds the time limit of {:?}; look for a long loop",
                 self.timeout
             )));
@@ -51,7 +51,7 @@ impl Budget {
     /// large to traverse.
     pub fn descend(&self, depth: usize) -> Result<usize> {
         if depth > MAX_VALUE_DEPTH {
-            return Err(ErrorKind::Limit(format!(
+            return Err(TemplateErrorKind::Limit(format!(
                 "a value exceeds the depth limit of {MAX_VALUE_DEPTH} levels; look for a dictionary that contains itself"
             )));
         }
@@ -63,7 +63,7 @@ impl Budget {
         let total = self.allocated_bytes.get().saturating_add(bytes);
         self.allocated_bytes.set(total);
         if total > MAX_ALLOCATED_BYTES {
-            return Err(ErrorKind::Limit(format!(
+            return Err(TemplateErrorKind::Limit(format!(
                 "rendering exceeds the allocation limit of {} MiB; look for a loop that builds large values",
                 MAX_ALLOCATED_BYTES >> 20
             )));
@@ -74,7 +74,7 @@ impl Budget {
 
 pub(crate) fn check_string_size(bytes: usize) -> Result<()> {
     if bytes > MAX_STRING_BYTES {
-        return Err(ErrorKind::Limit(format!(
+        return Err(TemplateErrorKind::Limit(format!(
             "a string exceeds the size limit of {} MiB",
             MAX_STRING_BYTES >> 20
         )));
@@ -84,7 +84,7 @@ pub(crate) fn check_string_size(bytes: usize) -> Result<()> {
 
 pub(crate) fn check_argument_size(bytes: usize) -> Result<()> {
     if bytes > MAX_ARGUMENT_BYTES {
-        return Err(ErrorKind::Limit(format!(
+        return Err(TemplateErrorKind::Limit(format!(
             "the arguments of a function exceed the size limit of {} MiB",
             MAX_ARGUMENT_BYTES >> 20
         )));
@@ -94,7 +94,7 @@ pub(crate) fn check_argument_size(bytes: usize) -> Result<()> {
 
 pub(crate) fn check_item_count(count: usize) -> Result<()> {
     if count > MAX_ITEMS {
-        return Err(ErrorKind::Limit(format!(
+        return Err(TemplateErrorKind::Limit(format!(
             "a list exceeds the size limit of {MAX_ITEMS} items"
         )));
     }

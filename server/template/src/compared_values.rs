@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gotmpl::parse::{Expr, ListNode, Node, Number, PipeNode};
 
-use crate::parse::Definitions;
+use crate::parse::TemplatesByName;
 use crate::variable_uses::{is_function, literal_name, stages};
 
 /// Functions whose literal arguments only shape a value.
@@ -23,12 +23,12 @@ pub struct ComparedValues {
 
 /// The environment variables and literals that an operand is computed from.
 #[derive(Clone, Default)]
-struct Inputs {
+struct OperandInputs {
     variables: BTreeSet<String>,
     literals: BTreeSet<String>,
 }
 
-impl Inputs {
+impl OperandInputs {
     fn add(&mut self, other: Self) {
         self.variables.extend(other.variables);
         self.literals.extend(other.literals);
@@ -36,15 +36,15 @@ impl Inputs {
 }
 
 #[derive(Default)]
-struct Collector {
+struct LiteralCollector {
     values: ComparedValues,
     /// The inputs of each `$name`, regardless of scope.
-    declared: BTreeMap<String, Inputs>,
+    declared: BTreeMap<String, OperandInputs>,
 }
 
 impl ComparedValues {
-    pub(crate) fn collect(definitions: &Definitions) -> Self {
-        let mut collector = Collector::default();
+    pub(crate) fn collect(definitions: &TemplatesByName) -> Self {
+        let mut collector = LiteralCollector::default();
         for definition in definitions.values() {
             collector.declared.clear();
             collector.visit_list(&definition.body);
@@ -53,7 +53,7 @@ impl ComparedValues {
     }
 }
 
-impl Collector {
+impl LiteralCollector {
     fn visit_list(&mut self, list: &ListNode) {
         for node in &list.nodes {
             match node {
@@ -72,16 +72,16 @@ impl Collector {
         }
     }
 
-    fn visit_pipeline(&mut self, pipeline: &PipeNode) -> Inputs {
+    fn visit_pipeline(&mut self, pipeline: &PipeNode) -> OperandInputs {
         let stages = stages(pipeline);
         let lookup =
             (1..=2).find_map(|length| Some((length, literal_name(stages.get(..length)?)?)));
-        let mut inputs = Inputs::default();
+        let mut inputs = OperandInputs::default();
         inputs.variables.extend(lookup.map(|it| it.1.to_owned()));
         for operands in &stages[lookup.map_or(0, |it| it.0)..] {
             for operand in *operands {
-                let of_operand = self.visit_operand(operand);
-                inputs.add(of_operand);
+                let operand_inputs = self.visit_operand(operand);
+                inputs.add(operand_inputs);
             }
             if inputs.variables.is_empty() {
                 continue;
@@ -105,7 +105,7 @@ impl Collector {
         inputs
     }
 
-    fn visit_operand(&mut self, operand: &Expr) -> Inputs {
+    fn visit_operand(&mut self, operand: &Expr) -> OperandInputs {
         let literal = match operand {
             Expr::Pipe(_, pipeline) => return self.visit_pipeline(pipeline),
             Expr::Chain(_, receiver, _) => return self.visit_operand(receiver),
@@ -118,10 +118,10 @@ impl Collector {
             }
             Expr::String(_, text) if !text.is_empty() => text.to_string(),
             Expr::Number(_, Number::Int(number)) => number.to_string(),
-            _ => return Inputs::default(),
+            _ => return OperandInputs::default(),
         };
         self.values.literals.insert(literal.clone());
-        Inputs {
+        OperandInputs {
             variables: BTreeSet::new(),
             literals: BTreeSet::from([literal]),
         }

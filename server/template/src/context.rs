@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use crate::budget::{self, Budget};
+use crate::budget::{self, RenderBudget};
 use crate::error::{Result, execution_error};
 use crate::functions::RegexCache;
 use crate::secrets::SecretTracker;
-use crate::value::{ElementType, Map, Value};
-use crate::{ErrorKind, Host, MissingInclude, Position, RenderOptions, Rendering};
-use crate::{SettingsReference, TemplateError, Variable};
+use crate::value::{ElementType, MapValue, Value};
+use crate::{
+    MissingInclude, RenderOptions, RenderOutput, SourcePosition, TemplateErrorKind, TemplateHost,
+};
+use crate::{SettingsReference, TemplateError, TemplateVariable};
 
 /// Entries of each of a rendering's lists of missing things.
 const MAX_WARNINGS: usize = 100;
@@ -21,50 +23,52 @@ const ENTRY_BYTES: usize = 80;
 /// Bytes of the tree node that even a dictionary with one entry has.
 const MAP_NODE_BYTES: usize = 450;
 
-pub(crate) struct Context<'a> {
+pub(crate) struct RenderContext<'a> {
     /// The position of the node that is being executed.
     pub file: &'a str,
     pub line: usize,
-    pub budget: Budget,
+    pub budget: RenderBudget,
     pub secrets: SecretTracker,
     pub regexes: RegexCache,
-    host: &'a mut dyn Host,
+    host: &'a mut dyn TemplateHost,
     options: &'a RenderOptions,
     placeholders: BTreeSet<String>,
     /// Emptied at the end, so that a dictionary that contains itself does not leak.
-    modified_maps: Vec<Weak<Map>>,
-    rendering: Rendering,
+    modified_maps: Vec<Weak<MapValue>>,
+    rendering: RenderOutput,
 }
 
-impl<'a> Context<'a> {
-    pub fn new(host: &'a mut dyn Host, options: &'a RenderOptions, file: &'a str) -> Self {
+impl<'a> RenderContext<'a> {
+    pub fn new(host: &'a mut dyn TemplateHost, options: &'a RenderOptions, file: &'a str) -> Self {
         Self {
             file,
             line: 1,
-            budget: Budget::new(options.timeout),
+            budget: RenderBudget::new(options.timeout),
             secrets: SecretTracker::default(),
             regexes: RegexCache::default(),
             host,
             options,
             placeholders: BTreeSet::new(),
             modified_maps: Vec::new(),
-            rendering: Rendering::default(),
+            rendering: RenderOutput::default(),
         }
     }
 
-    fn position(&self) -> Position {
-        Position {
+    fn position(&self) -> SourcePosition {
+        SourcePosition {
             file: self.file.to_owned(),
             line: self.line,
         }
     }
 
     /// Adds the current position to an error and redacts its message.
-    pub fn locate(&self, kind: ErrorKind) -> TemplateError {
+    pub fn locate(&self, kind: TemplateErrorKind) -> TemplateError {
         let kind = match kind {
-            ErrorKind::Execution(message) => ErrorKind::Execution(self.secrets.redact(&message)),
-            ErrorKind::UnusableText(message) => {
-                ErrorKind::UnusableText(self.secrets.redact(&message))
+            TemplateErrorKind::Execution(message) => {
+                TemplateErrorKind::Execution(self.secrets.redact(&message))
+            }
+            TemplateErrorKind::UnusableText(message) => {
+                TemplateErrorKind::UnusableText(self.secrets.redact(&message))
             }
             // The other messages contain no values.
             other => other,
@@ -72,7 +76,7 @@ impl<'a> Context<'a> {
         TemplateError::new(self.file, self.line, kind)
     }
 
-    pub fn into_rendering(mut self) -> Rendering {
+    pub fn into_rendering(mut self) -> RenderOutput {
         let mut rendering = std::mem::take(&mut self.rendering);
         rendering.secrets = self.secrets.to_list();
         for missing in &mut rendering.missing_settings {
@@ -88,7 +92,7 @@ impl<'a> Context<'a> {
         let limit = self.options.max_output_bytes;
         if self.rendering.text.len() + text.len() > limit {
             let message = format!("the output exceeds the size limit of {limit} bytes");
-            return Err(ErrorKind::Limit(message));
+            return Err(TemplateErrorKind::Limit(message));
         }
         self.rendering.text.push_str(text);
         Ok(())
@@ -114,12 +118,12 @@ impl<'a> Context<'a> {
 
     pub fn read_variable(&mut self, name: &str) -> Result<String> {
         Ok(match self.host.variable(name) {
-            Variable::Plain(text) => text,
-            Variable::Secret(text) => {
+            TemplateVariable::Plain(text) => text,
+            TemplateVariable::Secret(text) => {
                 self.secrets.record(text.as_str().into(), name.into())?;
                 text
             }
-            Variable::Placeholder(text) => {
+            TemplateVariable::Placeholder(text) => {
                 if self.options.placeholders_are_empty && self.placeholders.insert(text.clone()) {
                     self.budget.allocate(ENTRY_BYTES + text.len())?;
                 }
@@ -129,7 +133,10 @@ impl<'a> Context<'a> {
     }
 
     pub fn read_partial(&mut self, name: &str) -> Result<String> {
-        let text = self.host.include(name).map_err(ErrorKind::UnusableText)?;
+        let text = self
+            .host
+            .include(name)
+            .map_err(TemplateErrorKind::UnusableText)?;
         if text.is_none() {
             self.budget.allocate(name.len())?;
             let missing = MissingInclude {
@@ -156,7 +163,7 @@ impl<'a> Context<'a> {
     }
 
     /// Stores an entry in an existing dictionary.
-    pub fn insert(&mut self, map: &Rc<Map>, key: Arc<str>, value: Value) -> Result<()> {
+    pub fn insert(&mut self, map: &Rc<MapValue>, key: Arc<str>, value: Value) -> Result<()> {
         if map.is_nil {
             return Err(execution_error(
                 "the dictionary is missing; create it with `dict`",
@@ -217,7 +224,7 @@ impl<'a> Context<'a> {
     }
 }
 
-impl Drop for Context<'_> {
+impl Drop for RenderContext<'_> {
     fn drop(&mut self) {
         for map in self.modified_maps.iter().filter_map(Weak::upgrade) {
             map.entries.take();
@@ -234,13 +241,13 @@ fn push_warning<T: PartialEq>(warnings: &mut Vec<T>, warning: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::value::Entries;
+    use crate::value::MapEntries;
 
     struct EmptyHost;
 
-    impl Host for EmptyHost {
-        fn variable(&mut self, _: &str) -> Variable {
-            Variable::Plain(String::new())
+    impl TemplateHost for EmptyHost {
+        fn variable(&mut self, _: &str) -> TemplateVariable {
+            TemplateVariable::Plain(String::new())
         }
 
         fn include(&mut self, _: &str) -> Result<Option<String>, String> {
@@ -251,8 +258,8 @@ mod tests {
     #[test]
     fn a_dictionary_that_contains_itself_is_freed_with_the_context() {
         let (mut host, options) = (EmptyHost, RenderOptions::default());
-        let mut context = Context::new(&mut host, &options, "main");
-        let map = Rc::new(Map::new(ElementType::Any, Entries::new()));
+        let mut context = RenderContext::new(&mut host, &options, "main");
+        let map = Rc::new(MapValue::new(ElementType::Any, MapEntries::new()));
         let cycle = Value::list(vec![Value::Map(map.clone())]);
         context.insert(&map, "self".into(), cycle).unwrap();
         let observer = Rc::downgrade(&map);

@@ -4,12 +4,12 @@ use std::fmt;
 
 /// A line of a source file, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
+pub struct SourcePosition {
     pub file: String,
     pub line: usize,
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for SourcePosition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}:{}", self.file, self.line)
     }
@@ -19,20 +19,20 @@ impl fmt::Display for Position {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{position}: {kind}")]
 pub struct TemplateError {
-    pub position: Position,
-    pub kind: ErrorKind,
+    pub position: SourcePosition,
+    pub kind: TemplateErrorKind,
 }
 
 impl TemplateError {
-    pub(crate) fn new(file: &str, line: usize, kind: ErrorKind) -> Self {
+    pub(crate) fn new(file: &str, line: usize, kind: TemplateErrorKind) -> Self {
         let file = file.to_owned();
-        let position = Position { file, line };
+        let position = SourcePosition { file, line };
         Self { position, kind }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ErrorKind {
+pub enum TemplateErrorKind {
     /// The text is not a valid template.
     #[error("{0}")]
     Syntax(String),
@@ -53,8 +53,8 @@ pub enum ErrorKind {
 }
 
 /// A result whose error has no position yet. The executor adds the position of the current node.
-pub(crate) type Result<T, E = ErrorKind> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = TemplateErrorKind> = std::result::Result<T, E>;
 
-pub(crate) fn execution_error(message: impl Into<String>) -> ErrorKind {
-    ErrorKind::Execution(message.into())
+pub(crate) fn execution_error(message: impl Into<String>) -> TemplateErrorKind {
+    TemplateErrorKind::Execution(message.into())
 }

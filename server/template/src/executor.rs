@@ -5,34 +5,34 @@ use std::collections::BTreeMap;
 use gotmpl::parse::{BranchNode, Expr, ListNode, Node, Number, PipeNode, SmolStr, TemplateNode};
 
 use crate::budget::MAX_CALL_DEPTH;
-use crate::context::Context;
+use crate::context::RenderContext;
 use crate::error::{Result, execution_error};
-use crate::functions::{self, Parameter};
-use crate::parse::{Definition, Definitions};
+use crate::functions::{self, ParameterType};
+use crate::parse::{TemplateDefinition, TemplatesByName};
 use crate::settings_tracker::SettingsTracker;
-use crate::value::{Entries, Value};
-use crate::{ErrorKind, Rendering, TemplateError, format};
+use crate::value::{MapEntries, Value};
+use crate::{RenderOutput, TemplateError, TemplateErrorKind, format};
 
 /// How a node ended.
 #[derive(Clone, Copy, PartialEq)]
-enum Flow {
+enum LoopControl {
     Next,
     Break,
     Continue,
 }
 
-struct Binding<'a> {
+struct VariableBinding<'a> {
     name: &'a str,
     value: Value,
 }
 
 /// The arguments of a command: its operands, then the result of the previous command.
-struct Arguments<'a> {
+struct CommandArguments<'a> {
     operands: &'a [Expr],
     piped: Option<Value>,
 }
 
-impl Arguments<'_> {
+impl CommandArguments<'_> {
     const NONE: Self = Self {
         operands: &[],
         piped: None,
@@ -43,17 +43,17 @@ impl Arguments<'_> {
     }
 }
 
-pub(crate) struct Executor<'a> {
-    definitions: &'a Definitions,
-    context: Context<'a>,
+pub(crate) struct TemplateExecutor<'a> {
+    definitions: &'a TemplatesByName,
+    context: RenderContext<'a>,
     /// The variables of the current template, innermost last.
-    variables: Vec<Binding<'a>>,
+    variables: Vec<VariableBinding<'a>>,
     depth: usize,
     settings: SettingsTracker,
 }
 
-impl<'a> Executor<'a> {
-    pub fn new(definitions: &'a Definitions, context: Context<'a>) -> Self {
+impl<'a> TemplateExecutor<'a> {
+    pub fn new(definitions: &'a TemplatesByName, context: RenderContext<'a>) -> Self {
         Self {
             definitions,
             context,
@@ -65,9 +65,9 @@ impl<'a> Executor<'a> {
 
     pub fn run(
         mut self,
-        main: &'a Definition,
+        main: &'a TemplateDefinition,
         settings: &BTreeMap<String, serde_json::Value>,
-    ) -> Result<Rendering, TemplateError> {
+    ) -> Result<RenderOutput, TemplateError> {
         let root = self.load_settings(settings);
         match root.and_then(|root| self.run_template(main, root)) {
             Ok(()) => Ok(self.context.into_rendering()),
@@ -76,7 +76,7 @@ impl<'a> Executor<'a> {
     }
 
     fn load_settings(&mut self, settings: &BTreeMap<String, serde_json::Value>) -> Result<Value> {
-        let mut entries = Entries::new();
+        let mut entries = MapEntries::new();
         for (name, json) in settings {
             let value = Value::from_json(json, &self.context.budget, 0)?;
             entries.insert(name.as_str().into(), value);
@@ -90,15 +90,15 @@ impl<'a> Executor<'a> {
     fn enter(&mut self) -> Result<()> {
         self.depth += 1;
         if self.depth > MAX_CALL_DEPTH {
-            return Err(ErrorKind::Limit(format!(
+            return Err(TemplateErrorKind::Limit(format!(
                 "templates and blocks exceed the call depth limit of {MAX_CALL_DEPTH} levels; look for a template that calls itself"
             )));
         }
         self.context.budget.check_time()
     }
 
-    fn run_template(&mut self, template: &'a Definition, dot: Value) -> Result<()> {
-        let root = Binding {
+    fn run_template(&mut self, template: &'a TemplateDefinition, dot: Value) -> Result<()> {
+        let root = VariableBinding {
             name: "$",
             value: dot.clone(),
         };
@@ -112,12 +112,12 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    fn run_list(&mut self, list: &'a ListNode, dot: &Value) -> Result<Flow> {
+    fn run_list(&mut self, list: &'a ListNode, dot: &Value) -> Result<LoopControl> {
         self.enter()?;
-        let mut flow = Flow::Next;
+        let mut flow = LoopControl::Next;
         for node in &list.nodes {
             flow = self.run_node(node, dot)?;
-            if flow != Flow::Next {
+            if flow != LoopControl::Next {
                 break;
             }
         }
@@ -125,14 +125,14 @@ impl<'a> Executor<'a> {
         Ok(flow)
     }
 
-    fn run_node(&mut self, node: &'a Node, dot: &Value) -> Result<Flow> {
+    fn run_node(&mut self, node: &'a Node, dot: &Value) -> Result<LoopControl> {
         let result = match node {
             Node::List(list) => return self.run_list(list, dot),
             Node::If(branch) => return self.run_condition(branch, dot, Some(dot)),
             Node::With(branch) => return self.run_condition(branch, dot, None),
             Node::Range(branch) => return self.run_range(branch, dot),
-            Node::Break(_) => return Ok(Flow::Break),
-            Node::Continue(_) => return Ok(Flow::Continue),
+            Node::Break(_) => return Ok(LoopControl::Break),
+            Node::Continue(_) => return Ok(LoopControl::Continue),
             Node::Text(text) => {
                 self.context.line = text.pos.line;
                 self.context.write(&text.text)
@@ -141,7 +141,7 @@ impl<'a> Executor<'a> {
             Node::Template(call) => self.run_template_call(call, dot),
             Node::Define(_) => Ok(()),
         };
-        result.map(|()| Flow::Next)
+        result.map(|()| LoopControl::Next)
     }
 
     fn run_action(&mut self, pipeline: &'a PipeNode, dot: &Value) -> Result<()> {
@@ -178,7 +178,7 @@ impl<'a> Executor<'a> {
         branch: &'a BranchNode,
         dot: &Value,
         body_dot: Option<&Value>,
-    ) -> Result<Flow> {
+    ) -> Result<LoopControl> {
         let outer_variables = self.variables.len();
         let value = self.evaluate_pipeline(&branch.pipe, dot)?;
         let flow = if self.context.is_true(&value) {
@@ -190,14 +190,14 @@ impl<'a> Executor<'a> {
         flow
     }
 
-    fn run_else(&mut self, branch: &'a BranchNode, dot: &Value) -> Result<Flow> {
+    fn run_else(&mut self, branch: &'a BranchNode, dot: &Value) -> Result<LoopControl> {
         match &branch.else_body {
             Some(body) => self.run_list(body, dot),
-            None => Ok(Flow::Next),
+            None => Ok(LoopControl::Next),
         }
     }
 
-    fn run_range(&mut self, branch: &'a BranchNode, dot: &Value) -> Result<Flow> {
+    fn run_range(&mut self, branch: &'a BranchNode, dot: &Value) -> Result<LoopControl> {
         let outer_variables = self.variables.len();
         let collection = self.evaluate_pipeline(&branch.pipe, dot)?;
         self.context.line = branch.pos.line;
@@ -211,17 +211,17 @@ impl<'a> Executor<'a> {
             self.bind_loop_variables(&branch.pipe, key, &item)?;
             let flow = self.run_list(&branch.body, &item)?;
             self.variables.truncate(loop_variables);
-            if flow == Flow::Break {
+            if flow == LoopControl::Break {
                 break;
             }
         }
         // In Go, `break` in the `else` branch ends this loop, but `continue` reaches the outer one.
-        let continues = !has_run && self.run_else(branch, dot)? == Flow::Continue;
+        let continues = !has_run && self.run_else(branch, dot)? == LoopControl::Continue;
         self.variables.truncate(outer_variables);
         Ok(if continues {
-            Flow::Continue
+            LoopControl::Continue
         } else {
-            Flow::Next
+            LoopControl::Next
         })
     }
 
@@ -290,7 +290,7 @@ impl<'a> Executor<'a> {
             let Some((first, operands)) = command.args.split_first() else {
                 continue;
             };
-            piped = match self.evaluate_command(first, Arguments { operands, piped }, dot)? {
+            piped = match self.evaluate_command(first, CommandArguments { operands, piped }, dot)? {
                 Value::Nil => Some(Value::Missing),
                 value => Some(value),
             };
@@ -306,7 +306,7 @@ impl<'a> Executor<'a> {
             if pipeline.is_assign {
                 *self.variable(name)? = value;
             } else {
-                self.variables.push(Binding { name, value });
+                self.variables.push(VariableBinding { name, value });
             }
         }
         Ok(())
@@ -315,7 +315,7 @@ impl<'a> Executor<'a> {
     fn evaluate_command(
         &mut self,
         first: &'a Expr,
-        arguments: Arguments<'a>,
+        arguments: CommandArguments<'a>,
         dot: &Value,
     ) -> Result<Value> {
         self.context.line = first.pos().line;
@@ -324,7 +324,7 @@ impl<'a> Executor<'a> {
             Expr::Field(_, fields) => (Ok(dot.clone()), &fields[..]),
             Expr::Variable(_, name, fields) => (self.variable(name).cloned(), &fields[..]),
             Expr::Chain(_, receiver, fields) => (
-                self.evaluate_command(receiver, Arguments::NONE, dot),
+                self.evaluate_command(receiver, CommandArguments::NONE, dot),
                 &fields[..],
             ),
             Expr::Pipe(_, pipeline) => (self.evaluate_pipeline(pipeline, dot), &[][..]),
@@ -340,7 +340,7 @@ impl<'a> Executor<'a> {
     fn call_function(
         &mut self,
         name: &str,
-        arguments: Arguments<'a>,
+        arguments: CommandArguments<'a>,
         dot: &Value,
     ) -> Result<Value> {
         let line = self.context.line;
@@ -377,20 +377,20 @@ impl<'a> Executor<'a> {
     fn evaluate_argument(
         &mut self,
         operand: &'a Expr,
-        parameter: Parameter,
+        parameter: ParameterType,
         dot: &Value,
     ) -> Result<Value> {
         match (operand, parameter) {
             (Expr::Nil(_), _) => Ok(Value::Missing),
-            (Expr::Number(_, Number::Int(number)), Parameter::Float) => {
+            (Expr::Number(_, Number::Int(number)), ParameterType::Float) => {
                 Ok(Value::Float(*number as f64))
             }
-            (Expr::Number(_, Number::Float(number)), Parameter::Int)
+            (Expr::Number(_, Number::Float(number)), ParameterType::Int)
                 if number.fract() == 0.0 && number.abs() < i64::MAX as f64 =>
             {
                 Ok(Value::Int(*number as i64))
             }
-            _ => self.evaluate_command(operand, Arguments::NONE, dot),
+            _ => self.evaluate_command(operand, CommandArguments::NONE, dot),
         }
     }
 }
@@ -406,7 +406,11 @@ fn literal_value(literal: &Expr) -> Result<Value> {
     }
 }
 
-fn select_fields(mut value: Value, fields: &[SmolStr], arguments: &Arguments) -> Result<Value> {
+fn select_fields(
+    mut value: Value,
+    fields: &[SmolStr],
+    arguments: &CommandArguments,
+) -> Result<Value> {
     for field in fields {
         value = match &value {
             // Go ignores the arguments in this case.

@@ -3,9 +3,9 @@
 use std::fmt;
 
 /// Supplies the inputs that KrakenD takes from its environment and file system.
-pub trait Host {
+pub trait TemplateHost {
     /// The value for `env` and `expandenv`. KrakenD treats an unset variable as empty text.
-    fn variable(&mut self, name: &str) -> Variable;
+    fn variable(&mut self, name: &str) -> TemplateVariable;
 
     /// The text for `include`.
     ///
@@ -15,7 +15,7 @@ pub trait Host {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub enum Variable {
+pub enum TemplateVariable {
     Plain(String),
     /// Kept out of error messages and listed in [`Rendering::secrets`](crate::Rendering::secrets).
     Secret(String),
@@ -24,7 +24,7 @@ pub enum Variable {
     Placeholder(String),
 }
 
-impl fmt::Debug for Variable {
+impl fmt::Debug for TemplateVariable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Plain(text) => formatter.debug_tuple("Plain").field(text).finish(),

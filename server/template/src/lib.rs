@@ -26,9 +26,11 @@ mod value;
 mod variable_uses;
 
 pub use compared_values::ComparedValues;
-pub use error::{ErrorKind, Position, TemplateError};
+pub use error::{SourcePosition, TemplateError, TemplateErrorKind};
 pub use functions::{MAX_REGEX_BYTES, UNSUPPORTED_FUNCTIONS, supported_functions, translate_regex};
-pub use host::{Host, Variable};
-pub use program::{Program, SourceFile};
-pub use rendering::{DerivedSecret, MissingInclude, RenderOptions, Rendering, SettingsReference};
+pub use host::{TemplateHost, TemplateVariable};
+pub use program::{SourceFile, TemplateProgram};
+pub use rendering::{
+    DerivedSecret, MissingInclude, RenderOptions, RenderOutput, SettingsReference,
+};
 pub use variable_uses::{VariableUse, VariableUses};

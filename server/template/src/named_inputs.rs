@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use gotmpl::parse::{Expr, ListNode, Node, PipeNode, SmolStr};
 
-use crate::parse::Definition;
-use crate::{Position, SettingsReference};
+use crate::parse::TemplateDefinition;
+use crate::{SettingsReference, SourcePosition};
 
 /// The inputs that one template names.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) struct NamedInputs {
 }
 
 impl NamedInputs {
-    pub fn of(definition: &Definition) -> Self {
+    pub fn of(definition: &TemplateDefinition) -> Self {
         let mut inputs = Self {
             file: definition.file.clone(),
             ..Self::default()
@@ -78,7 +78,7 @@ impl NamedInputs {
         self.fields
             .extend(fields.first().map(|name| SettingsReference {
                 name: name.to_string(),
-                position: Position { file, line },
+                position: SourcePosition { file, line },
             }));
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::context::Context;
-use crate::executor::Executor;
+use crate::context::RenderContext;
+use crate::executor::TemplateExecutor;
 use crate::named_inputs::NamedInputs;
-use crate::parse::{self, Definitions};
+use crate::parse::{self, TemplatesByName};
 use crate::{
-    ComparedValues, Host, Position, RenderOptions, Rendering, SettingsReference, TemplateError,
-    VariableUses,
+    ComparedValues, RenderOptions, RenderOutput, SettingsReference, SourcePosition, TemplateError,
+    TemplateHost, VariableUses,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,19 +27,19 @@ impl SourceFile {
 
 /// A main file and the templates that it can call.
 #[derive(Clone, Debug)]
-pub struct Program {
+pub struct TemplateProgram {
     main_name: String,
     /// Always contains `main_name`.
-    definitions: Definitions,
+    definitions: TemplatesByName,
 }
 
-impl Program {
+impl TemplateProgram {
     /// Parses the main file, then the templates in the given order.
     ///
     /// As with Go's `ParseFiles`, a later definition replaces an earlier one of the same name
     /// unless it is empty. Unknown functions are reported here, even in branches that never run.
     pub fn parse(main: &SourceFile, templates: &[SourceFile]) -> Result<Self, TemplateError> {
-        let mut definitions = Definitions::new();
+        let mut definitions = TemplatesByName::new();
         for file in std::iter::once(main).chain(templates) {
             for (name, definition) in parse::parse_file(file)? {
                 if !definition.body.is_empty_tree() || !definitions.contains_key(&name) {
@@ -84,7 +84,7 @@ impl Program {
     /// The position of the first `block` or `define` that `file` would replace if it were among the templates.
     ///
     /// A file with text outside its definitions is another main file, unless the text itself is the replacement.
-    pub fn definition_replaced_by(&self, file: &SourceFile) -> Option<Position> {
+    pub fn definition_replaced_by(&self, file: &SourceFile) -> Option<SourcePosition> {
         let mut replacements = parse::parse_file(file).ok()?;
         replacements.retain(|_, it| !it.body.is_empty_tree());
         let own_name = file.template_name();
@@ -95,7 +95,7 @@ impl Program {
         let replaced = replacements
             .keys()
             .find_map(|name| self.definitions.get(name))?;
-        Some(Position {
+        Some(SourcePosition {
             file: replaced.file.clone(),
             line: replaced.body.pos.line,
         })
@@ -108,9 +108,9 @@ impl Program {
     pub fn render(
         &self,
         settings: &BTreeMap<String, serde_json::Value>,
-        host: &mut dyn Host,
+        host: &mut dyn TemplateHost,
         options: &RenderOptions,
-    ) -> Result<Rendering, TemplateError> {
+    ) -> Result<RenderOutput, TemplateError> {
         if let Some(error) = self
             .definitions
             .values()
@@ -120,7 +120,7 @@ impl Program {
             return Err(error);
         }
         let main = &self.definitions[&self.main_name];
-        let context = Context::new(host, options, &main.file);
-        Executor::new(&self.definitions, context).run(main, settings)
+        let context = RenderContext::new(host, options, &main.file);
+        TemplateExecutor::new(&self.definitions, context).run(main, settings)
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::Position;
+use crate::SourcePosition;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RenderOptions {
@@ -28,10 +28,10 @@ impl Default for RenderOptions {
 }
 
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Rendering {
+pub struct RenderOutput {
     pub text: String,
     /// The first distinct positions at which `<no value>` was printed.
-    pub missing_values: Vec<Position>,
+    pub missing_values: Vec<SourcePosition>,
     /// The first distinct calls of `include` that found no file.
     pub missing_includes: Vec<MissingInclude>,
     /// The first distinct uses of `.NAME` for which there is no settings file.
@@ -41,7 +41,7 @@ pub struct Rendering {
 }
 
 /// Omits the text if it may contain a secret.
-impl fmt::Debug for Rendering {
+impl fmt::Debug for RenderOutput {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = formatter.debug_struct("Rendering");
         if self.secrets.is_empty() {
@@ -60,14 +60,14 @@ impl fmt::Debug for Rendering {
 pub struct MissingInclude {
     /// The argument of `include`, with secrets replaced as in error messages.
     pub name: String,
-    pub position: Position,
+    pub position: SourcePosition,
 }
 
 /// A use of `.NAME`, which stands for the settings file `NAME.json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingsReference {
     pub name: String,
-    pub position: Position,
+    pub position: SourcePosition,
 }
 
 /// A secret, or a string that a function computed from one.

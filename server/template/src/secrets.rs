@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::budget::Budget;
+use crate::budget::RenderBudget;
 use crate::error::Result;
 use crate::value::Value;
-use crate::{DerivedSecret, ErrorKind};
+use crate::{DerivedSecret, TemplateErrorKind};
 
 /// Exceeding this fails the rendering, because an untracked secret could not be redacted.
 const MAX_SECRETS: usize = 4096;
@@ -26,7 +26,7 @@ impl SecretTracker {
             self.variables.entry(value).or_insert(variable);
         }
         if self.variables.len() > MAX_SECRETS {
-            return Err(ErrorKind::Limit(format!(
+            return Err(TemplateErrorKind::Limit(format!(
                 "the strings derived from secrets exceed the limit of {MAX_SECRETS}; pass secrets through fewer functions"
             )));
         }
@@ -38,7 +38,7 @@ impl SecretTracker {
         &mut self,
         arguments: &[Value],
         results: Vec<Arc<str>>,
-        budget: &Budget,
+        budget: &RenderBudget,
     ) -> Result<()> {
         if self.variables.is_empty() || results.is_empty() {
             return Ok(());
@@ -58,7 +58,7 @@ impl SecretTracker {
     }
 
     /// The known secrets that occur anywhere in the values.
-    fn find_in(&self, values: &[Value], budget: &Budget) -> Result<BTreeSet<Arc<str>>> {
+    fn find_in(&self, values: &[Value], budget: &RenderBudget) -> Result<BTreeSet<Arc<str>>> {
         let mut found = BTreeSet::new();
         let mut visited = HashSet::new();
         let mut pending = values.to_vec();

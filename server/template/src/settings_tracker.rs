@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 
-use crate::context::Context;
-use crate::value::{Map, Value};
+use crate::context::RenderContext;
+use crate::value::{MapValue, Value};
 
 /// The name that is recorded when a template wants all settings files, or one whose name is unknown.
 const ANY_FILE: &str = "*";
@@ -24,7 +24,7 @@ const COPYING_FUNCTIONS: [&str; 8] = [
 #[derive(Default)]
 pub(crate) struct SettingsTracker {
     /// By address, which the weak reference keeps from being reused.
-    roots: HashMap<*const Map, Weak<Map>>,
+    roots: HashMap<*const MapValue, Weak<MapValue>>,
     /// One file may be optional, but without any the directory was probably not found. Copies of the root then count as the root.
     has_no_files: bool,
 }
@@ -57,7 +57,7 @@ impl SettingsTracker {
     }
 
     /// For a value whose entries are all read.
-    pub fn check_iteration(&self, value: &Value, context: &mut Context<'_>) {
+    pub fn check_iteration(&self, value: &Value, context: &mut RenderContext<'_>) {
         let is_empty = matches!(value, Value::Map(map) if map.entries.borrow().is_empty());
         if is_empty && self.is_root(value) {
             context.record_missing_settings(ANY_FILE);
@@ -69,7 +69,7 @@ impl SettingsTracker {
         &self,
         value: &Value,
         path: impl Iterator<Item = &'p str>,
-        context: &mut Context<'_>,
+        context: &mut RenderContext<'_>,
     ) {
         let mut current = value.clone();
         for key in path {
@@ -85,7 +85,7 @@ impl SettingsTracker {
     }
 
     /// An unset variable selects no file. Whether it may be unset is decided elsewhere.
-    fn record(&self, name: &str, context: &mut Context<'_>) {
+    fn record(&self, name: &str, context: &mut RenderContext<'_>) {
         if context.is_true(&name.into()) {
             context.record_missing_settings(name);
         } else if self.has_no_files {
@@ -94,7 +94,7 @@ impl SettingsTracker {
     }
 
     /// Like [`Self::check_path`] and [`Self::check_iteration`], for the functions that read dictionaries.
-    pub fn check_call(&self, function: &str, arguments: &[Value], context: &mut Context<'_>) {
+    pub fn check_call(&self, function: &str, arguments: &[Value], context: &mut RenderContext<'_>) {
         let (map, keys) = match (function, arguments) {
             ("index" | "get", [map, keys @ ..]) => (map, keys),
             ("hasKey", [map, keys @ ..]) if self.has_no_files => (map, keys),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::budget::{BoundedString, Budget};
+use crate::budget::{BoundedString, RenderBudget};
 use crate::error::Result;
 
 /// Cloning is cheap, and a cloned dictionary shares its entries with the original, as in Go.
@@ -25,8 +25,8 @@ pub(crate) enum Value {
     Float(f64),
     /// `Arc`, because literals are shared with the syntax tree.
     String(Arc<str>),
-    List(Rc<List>),
-    Map(Rc<Map>),
+    List(Rc<ListValue>),
+    Map(Rc<MapValue>),
 }
 
 /// The static Go type of a list's items or a dictionary's values.
@@ -38,20 +38,20 @@ pub(crate) enum ElementType {
     List,
 }
 
-pub(crate) struct List {
+pub(crate) struct ListValue {
     pub element_type: ElementType,
     /// Go's nil slice is empty, but is `null` in JSON.
     pub is_nil: bool,
     pub items: Vec<Value>,
 }
 
-pub(crate) type Entries = BTreeMap<Arc<str>, Value>;
+pub(crate) type MapEntries = BTreeMap<Arc<str>, Value>;
 
-pub(crate) struct Map {
+pub(crate) struct MapValue {
     pub element_type: ElementType,
     /// Go's nil map is empty, cannot be changed, and is `null` in JSON.
     pub is_nil: bool,
-    pub entries: RefCell<Entries>,
+    pub entries: RefCell<MapEntries>,
     /// Whether a function has stored a value since construction, which can create a cycle.
     pub is_modified: Cell<bool>,
 }
@@ -62,7 +62,7 @@ impl Value {
     }
 
     pub fn typed_list(element_type: ElementType, items: Vec<Value>) -> Self {
-        Self::List(Rc::new(List {
+        Self::List(Rc::new(ListValue {
             element_type,
             is_nil: false,
             items,
@@ -70,29 +70,33 @@ impl Value {
     }
 
     pub fn nil_list(element_type: ElementType) -> Self {
-        Self::List(Rc::new(List {
+        Self::List(Rc::new(ListValue {
             element_type,
             is_nil: true,
             items: Vec::new(),
         }))
     }
 
-    pub fn map(entries: Entries) -> Self {
+    pub fn map(entries: MapEntries) -> Self {
         Self::typed_map(ElementType::Any, entries)
     }
 
-    pub fn typed_map(element_type: ElementType, entries: Entries) -> Self {
-        Self::Map(Rc::new(Map::new(element_type, entries)))
+    pub fn typed_map(element_type: ElementType, entries: MapEntries) -> Self {
+        Self::Map(Rc::new(MapValue::new(element_type, entries)))
     }
 
     pub fn nil_map() -> Self {
-        let mut map = Map::new(ElementType::Any, Entries::new());
+        let mut map = MapValue::new(ElementType::Any, MapEntries::new());
         map.is_nil = true;
         Self::Map(Rc::new(map))
     }
 
     /// Converts JSON as Go does: every number becomes a float.
-    pub fn from_json(json: &serde_json::Value, budget: &Budget, depth: usize) -> Result<Self> {
+    pub fn from_json(
+        json: &serde_json::Value,
+        budget: &RenderBudget,
+        depth: usize,
+    ) -> Result<Self> {
         use serde_json::Value as Json;
         let depth = budget.descend(depth)?;
         Ok(match json {
@@ -108,7 +112,7 @@ impl Value {
                 Self::list(items)
             }
             Json::Object(object) => {
-                let mut entries = Entries::new();
+                let mut entries = MapEntries::new();
                 for (key, value) in object {
                     entries.insert(key.as_str().into(), Self::from_json(value, budget, depth)?);
                 }
@@ -193,7 +197,7 @@ impl Value {
     }
 
     /// Go's `reflect.DeepEqual`: values of different types are never equal.
-    pub fn deep_equal(&self, other: &Self, budget: &Budget, depth: usize) -> Result<bool> {
+    pub fn deep_equal(&self, other: &Self, budget: &RenderBudget, depth: usize) -> Result<bool> {
         let depth = budget.descend(depth)?;
         if self.type_name() != other.type_name() {
             return Ok(false);
@@ -213,8 +217,8 @@ impl Value {
     }
 }
 
-impl List {
-    fn deep_equal(&self, other: &Self, budget: &Budget, depth: usize) -> Result<bool> {
+impl ListValue {
+    fn deep_equal(&self, other: &Self, budget: &RenderBudget, depth: usize) -> Result<bool> {
         if self.is_nil != other.is_nil || self.items.len() != other.items.len() {
             return Ok(false);
         }
@@ -227,8 +231,8 @@ impl List {
     }
 }
 
-impl Map {
-    pub fn new(element_type: ElementType, entries: Entries) -> Self {
+impl MapValue {
+    pub fn new(element_type: ElementType, entries: MapEntries) -> Self {
         Self {
             element_type,
             is_nil: false,
@@ -241,7 +245,7 @@ impl Map {
         self.entries.borrow().get(key).cloned()
     }
 
-    fn deep_equal(&self, other: &Self, budget: &Budget, depth: usize) -> Result<bool> {
+    fn deep_equal(&self, other: &Self, budget: &RenderBudget, depth: usize) -> Result<bool> {
         let (ours, theirs) = (self.entries.borrow(), other.entries.borrow());
         if self.is_nil != other.is_nil || !ours.keys().eq(theirs.keys()) {
             return Ok(false);
@@ -255,13 +259,13 @@ impl Map {
     }
 }
 
-impl Drop for List {
+impl Drop for ListValue {
     fn drop(&mut self) {
         drop_iteratively(std::mem::take(&mut self.items));
     }
 }
 
-impl Drop for Map {
+impl Drop for MapValue {
     fn drop(&mut self) {
         drop_iteratively(self.entries.take().into_values().collect());
     }

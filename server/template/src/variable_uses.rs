@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gotmpl::parse::{Expr, ListNode, Node, Number, PipeNode};
 
 use crate::format;
-use crate::parse::Definitions;
+use crate::parse::TemplatesByName;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VariableUses {
@@ -32,17 +32,17 @@ pub enum VariableUse {
 }
 
 /// A call of `env` with a literal name, and the default applied to its result.
-struct Lookup<'a> {
+struct EnvLookup<'a> {
     name: &'a str,
     default: Option<String>,
     is_quoted: bool,
 }
 
 /// The operands of each command of a pipeline.
-type Stages<'a> = Vec<&'a [Expr]>;
+type PipelineStages<'a> = Vec<&'a [Expr]>;
 
 impl VariableUses {
-    pub(crate) fn collect(definitions: &Definitions) -> Self {
+    pub(crate) fn collect(definitions: &TemplatesByName) -> Self {
         let mut uses = Self::default();
         for definition in definitions.values() {
             uses.visit_list(&definition.body);
@@ -62,7 +62,7 @@ impl VariableUses {
             match node {
                 Node::List(list) => self.visit_list(list),
                 Node::Action(action) => match printed_lookup(&action.pipe) {
-                    Some(Lookup {
+                    Some(EnvLookup {
                         name,
                         default,
                         is_quoted,
@@ -114,8 +114,8 @@ impl VariableUses {
 }
 
 /// Flattens parentheses around the first command: `(a | b) | c` has the stages of `a | b | c`.
-pub(crate) fn stages(pipeline: &PipeNode) -> Stages<'_> {
-    let mut result = Stages::new();
+pub(crate) fn stages(pipeline: &PipeNode) -> PipelineStages<'_> {
+    let mut result = PipelineStages::new();
     for command in &pipeline.commands {
         match &command.args[..] {
             [Expr::Pipe(_, inner)] if result.is_empty() => result = stages(inner),
@@ -125,7 +125,7 @@ pub(crate) fn stages(pipeline: &PipeNode) -> Stages<'_> {
     result
 }
 
-fn printed_lookup(pipeline: &PipeNode) -> Option<Lookup<'_>> {
+fn printed_lookup(pipeline: &PipeNode) -> Option<EnvLookup<'_>> {
     if !pipeline.decl.is_empty() {
         return None;
     }
@@ -150,7 +150,7 @@ fn printed_lookup(pipeline: &PipeNode) -> Option<Lookup<'_>> {
         Some(literal) => Some(default_text(literal)?),
         None => None,
     };
-    Some(Lookup {
+    Some(EnvLookup {
         name,
         default,
         is_quoted: quoting.is_some(),

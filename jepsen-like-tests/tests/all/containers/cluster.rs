@@ -52,7 +52,7 @@ impl Cluster {
         std::fs::create_dir(secrets.path().join("join"))?;
         let mut cluster = Self {
             group,
-            backend: Backend::start(ports::free(1)?[0]).await?,
+            backend: Backend::start(ports::reserve_many(1)?[0]).await?,
             secrets,
         };
         cluster.write_secret("admin", ADMIN_TOKEN)?;
@@ -151,7 +151,7 @@ impl Cluster {
         std::fs::create_dir(&dir)?;
         std::fs::write(dir.join("krakend.json"), file)?;
         std::os::unix::fs::symlink(sibling_bin_dir()?.join("krakend-node"), dir.join("krakend"))?;
-        let [public, gossip, api] = <[u16; 3]>::try_from(ports::free(3)?)
+        let [public, gossip, api] = <[u16; 3]>::try_from(ports::reserve_many(3)?)
             .ok()
             .context("ports")?
             .map(loopback);

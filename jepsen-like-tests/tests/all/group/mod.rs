@@ -130,7 +130,7 @@ impl Group {
         let secret = dir.path().join("group-secret");
         write_secret(&secret)?;
         let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-        let ports = ports::free(PORTS_EACH * count)?;
+        let ports = ports::reserve_many(PORTS_EACH * count)?;
         let mut managers = Vec::new();
         for (number, ports) in ports.chunks_exact(PORTS_EACH).enumerate() {
             let ports = [ports[0], ports[1], ports[2]];

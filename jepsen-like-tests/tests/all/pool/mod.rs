@@ -189,7 +189,7 @@ impl Pool {
             .map(|it| it.nodes.to_string())
             .collect();
         let mut nodes = Vec::new();
-        for (at, ports) in ports::free(PORTS_EACH * count)?
+        for (at, ports) in ports::reserve_many(PORTS_EACH * count)?
             .chunks_exact(PORTS_EACH)
             .enumerate()
         {

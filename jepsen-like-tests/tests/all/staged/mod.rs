@@ -43,7 +43,7 @@ impl Staged {
         };
         let staged = Self {
             pool: Pool::start_each(&group, NODES, settings).await?,
-            backend: Backend::start(ports::free(1)?[0]).await?,
+            backend: Backend::start(ports::reserve_many(1)?[0]).await?,
             group,
             asked: 0,
         };

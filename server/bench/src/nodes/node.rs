@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use krakend_domain::{EndpointSample, LatencySketch, MINUTE_MS, StatisticsSample};
 use krakend_proto::encode_sample;
-use krakend_proto::join::{Connection, JoinToken, connect, enrolment_tls};
+use krakend_proto::join::{JoinToken, ManagerConnection, connect, enrolment_tls};
 use krakend_proto::node::manager_message::Message as In;
 use krakend_proto::node::node_message::Message as Out;
 use krakend_proto::node::{self as wire, NodeMessage};
@@ -115,7 +115,7 @@ impl Node {
 
     async fn session(
         &mut self,
-        mut connection: Connection,
+        mut connection: ManagerConnection,
         mut seat: Option<&mut Seat>,
     ) -> Result<()> {
         // Heartbeats wait behind what was kept.
@@ -184,7 +184,7 @@ impl Node {
 }
 
 /// Downloads the version, and acknowledges it as a gateway that takes no time would.
-async fn fetched(connection: &mut Connection, order: wire::Desired) -> Result<Out> {
+async fn fetched(connection: &mut ManagerConnection, order: wire::Desired) -> Result<Out> {
     let digest = order.digest.clone();
     let chunks = connection.client.download(wire::DownloadRequest { digest });
     let (mut chunks, mut bytes) = (chunks.await?.into_inner(), 0);

@@ -22,7 +22,7 @@ fn a_variable_is_required_however_it_is_transformed_unless_it_has_a_default() {
         (r#"eq (env "X" | lower) "on""#, false),
     ] {
         let published = publish(&format!(r#"{{"a": {{{{ {action} }}}} }}"#), &[]).expect(action);
-        assert_eq!(published.on(&[]).is_err(), is_required, "{action}");
+        assert_eq!(published.resolve_on(&[]).is_err(), is_required, "{action}");
     }
 }
 
@@ -82,11 +82,11 @@ fn a_printed_variable_is_required_wherever_it_stands_in_any_format() {
     ] {
         let published = publish_as(output, main, &[]).expect(main);
         assert_eq!(
-            published.on(&[("X", value), ("Y", "1")]),
+            published.resolve_on(&[("X", value), ("Y", "1")]),
             Ok(expected),
             "{main}"
         );
-        let error = published.on(&[("Y", "1")]).expect_err(main);
+        let error = published.resolve_on(&[("Y", "1")]).expect_err(main);
         assert!(error.contains("X is not set"), "{error}");
     }
 }
@@ -98,9 +98,9 @@ fn a_variable_that_switches_a_protection_on_is_required() {
         r#""auth/validator": {"roles": [{{ range splitList "," (env "X") }}{{ if . }}"{{ . }}"{{ end }}{{ end }}]}"#,
     ] {
         let published = publish(&with_namespaces(namespaces), &[]).expect(namespaces);
-        let error = published.on(&[]).expect_err(namespaces);
+        let error = published.resolve_on(&[]).expect_err(namespaces);
         assert!(error.contains("X is not set"), "{error}");
-        assert!(published.on(&[("X", "admin")]).is_ok());
+        assert!(published.resolve_on(&[("X", "admin")]).is_ok());
     }
 }
 
@@ -151,7 +151,7 @@ fn a_variable_is_required_whichever_value_switches_a_protection_on() {
             .expect(condition);
         assert_eq!(Vec::from_iter(found), required, "{condition}");
         assert_eq!(
-            published.on(&[]).is_ok(),
+            published.resolve_on(&[]).is_ok(),
             required.is_empty(),
             "{condition}"
         );

@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context, bail};
 use flate2::{Compression, write::GzEncoder};
 use krakend_api as api;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
 use super::{
@@ -78,12 +78,12 @@ impl Debug {
         let now = jiff::Zoned::now();
         let stem = now.strftime("krakend-cluster-%Y%m%d-%H%M%S").to_string();
         let file = file.unwrap_or_else(|| PathBuf::from(format!("{stem}.tar.gz")));
-        if krakend_settings::is_standard(&file) {
+        if krakend_settings::is_stdio(&file) {
             let mut held = Unnamed::for_output("a bundle")?;
             let to = held.file().try_clone()?;
             let made = make(Bundle::new(to, stem, client), settings_file, client).await?;
             held.give()?;
-            tell!("{made}");
+            print_stderr!("{made}");
             return Ok(());
         }
         let bundle = Bundle::new(create(&file)?, stem, client);

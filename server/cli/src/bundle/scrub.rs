@@ -1,6 +1,6 @@
 //! Takes secrets out of texts: those that are known, and what the rule for configurations and logs knows.
 
-use krakend_redact::hide_in_text;
+use krakend_redact::redact_text;
 use serde_json::Value;
 
 const GONE: &str = "[removed]";
@@ -47,7 +47,7 @@ impl Scrubber {
     }
 
     pub fn scrub(&mut self, text: &str) -> String {
-        let mut text = hide_in_text(text, &mut |_| {
+        let mut text = redact_text(text, &mut |_| {
             self.removed += 1;
             GONE.to_owned()
         });

@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use krakend_api as api;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 
 use super::number_or_newest;
 use crate::{
@@ -75,7 +75,7 @@ pub async fn note_unserved_newest(client: &ApiClient, fleet: &str, chose_default
             None => "was refused by the nodes",
         };
         let (number, named) = (newest.number, flag(fleet));
-        tell!(
+        print_stderr!(
             "note: v{number}, the newest version, {fate}, and fleet {fleet} serves v{served}: see `config diff {served} {number}{named}`"
         );
     }

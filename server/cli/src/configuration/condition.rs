@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use krakend_api as api;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use serde_json::Value;
 
 use crate::{
@@ -51,7 +51,7 @@ impl Condition {
             }
             if output == Output::Table && error.to_string() != reported {
                 reported = error.to_string();
-                tell!("waiting: {reported}");
+                print_stderr!("waiting: {reported}");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
-use krakend_bundle::{FileRef, KEY, Manifest, TemplateRecord, inside, preview_digest};
-use krakend_document::Format;
-use krakend_log::tell;
+use krakend_bundle::{
+    BundleManifest, FileRef, MANIFEST_KEY, TemplateRecord, bundle_relative_path, preview_digest,
+};
+use krakend_document::ConfigFormat;
+use krakend_log::print_stderr;
 use serde_json::Value;
 
 use super::back::number_or_serving;
@@ -22,7 +24,7 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     // JSON is valid YAML, but no valid TOML.
     ensure!(
-        file.is_none_or(|it| Format::of_path(it) != Format::Toml),
+        file.is_none_or(|it| ConfigFormat::from_path(it) != ConfigFormat::Toml),
         "versions are exported as JSON, which cannot be read as TOML: name a .json file"
     );
     // A publication's parent is the newest version, also where the edit starts from an older, serving one.
@@ -41,7 +43,7 @@ pub async fn run(
         }
     };
     // Beside the document, which is byte for byte what was published.
-    tell!(
+    print_stderr!(
         "v{number} of fleet {fleet}; publish your edit with `config publish --parent {parent}{flags}` to avoid overwriting a newer version"
     );
     Ok(())
@@ -49,13 +51,16 @@ pub async fn run(
 
 /// Refuses to export a preview alone: a gateway would serve it without the branches that only nodes take.
 fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
-    let manifest = Manifest::of(document).ok().flatten().unwrap_or_default();
+    let manifest = BundleManifest::from_document(document)
+        .ok()
+        .flatten()
+        .unwrap_or_default();
     ensure!(
         manifest.render.is_none(),
         "each node renders this version's template, so its document is only a preview and may lack protections: export the template with --dir DIR, or read the preview with `config show`"
     );
     if manifest.variables.is_some() || !manifest.files.is_empty() {
-        tell!(
+        print_stderr!(
             "this document has references or files that only nodes fill in; --dir DIR exports its files and template"
         );
     }
@@ -92,7 +97,7 @@ async fn write_directory(
         "{} is not empty: name a new directory",
         dir.display()
     );
-    let mut manifest = Manifest::of(document).map_err(|why| anyhow!(why))?;
+    let mut manifest = BundleManifest::from_document(document).map_err(|why| anyhow!(why))?;
     let mut all: Vec<(PathBuf, Vec<u8>)> = Vec::new();
     let sources = manifest.as_ref().map(|it| &it.sources);
     let is_edited = match sources.and_then(|it| it.get(TemplateRecord::FILE)) {
@@ -101,12 +106,12 @@ async fn write_directory(
     };
     if let Some(manifest) = manifest.as_mut().filter(|_| is_edited) {
         manifest.sources.clear();
-        tell!(
+        print_stderr!(
             "this version was edited after its template was rendered, so it is exported as a plain document; export the version that was published from the template to get that"
         );
     }
-    for (name, file) in manifest.iter().flat_map(Manifest::all) {
-        let path = inside(name)
+    for (name, file) in manifest.iter().flat_map(BundleManifest::all_files) {
+        let path = bundle_relative_path(name)
             .with_context(|| format!("the version's file {name:?} leads out of its directory"))?;
         all.push((dir.join(path), download(client, fleet, file).await?));
     }
@@ -114,7 +119,7 @@ async fn write_directory(
         None => all.push((dir.join(MAIN[1]), document.into())),
         Some(manifest) if manifest.sources.is_empty() => {
             let mut root: serde_json::Map<String, Value> = serde_json::from_slice(document)?;
-            root.shift_remove(KEY);
+            root.shift_remove(MANIFEST_KEY);
             all.push((
                 dir.join(MAIN[1]),
                 format!("{:#}\n", Value::from(root)).into_bytes(),

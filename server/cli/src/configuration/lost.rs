@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write};
 
 use http::Method;
 use krakend_api as api;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 
 use super::newest;
 use crate::{
@@ -60,7 +60,7 @@ pub async fn tell(
     if lost.is_empty() {
         return Ok(false);
     }
-    tell!("{}", text(fleet, &lost, counted.is_some()));
+    print_stderr!("{}", text(fleet, &lost, counted.is_some()));
     match !asks || agrees()? {
         true => Ok(asks),
         false => Err(Ended::with(1, "nothing was published")),

@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use krakend_document::{Format, MigrateError, Note, migrate, migrate_settings};
-use krakend_log::{console, tell};
+use krakend_document::{ConfigFormat, MigrateError, TranslationNote, migrate, migrate_settings};
+use krakend_log::{console, print_stderr};
 use serde::Serialize;
 
 use crate::{Output, commands::read};
@@ -40,7 +40,11 @@ impl Migrate {
         let migration = if is_settings_file(&self.file) {
             migrate_settings(&text, self.keep_plugins)
         } else {
-            migrate(&text, Format::of_path(&self.file), self.keep_plugins)
+            migrate(
+                &text,
+                ConfigFormat::from_path(&self.file),
+                self.keep_plugins,
+            )
         };
         let migration = migration.map_err(|error| {
             let advice = match error {
@@ -49,16 +53,16 @@ impl Migrate {
             };
             anyhow::anyhow!("{file} was not changed: {error}{advice}")
         })?;
-        let lines = |notes: &[Note]| notes.iter().map(ToString::to_string).collect();
+        let lines = |notes: &[TranslationNote]| notes.iter().map(ToString::to_string).collect();
         let summary = Summary {
             file,
             written: !self.dry_run && migration.text != text,
             changes: lines(&migration.translation.changes),
             warnings: lines(&migration.translation.warnings),
         };
-        if krakend_settings::is_standard(&self.file) && !self.dry_run {
+        if krakend_settings::is_stdio(&self.file) && !self.dry_run {
             console::write(migration.text.as_bytes())?;
-            tell!("{}", describe(&summary));
+            print_stderr!("{}", describe(&summary));
             return Ok(());
         }
         if summary.written {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use krakend_api as api;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 
 use super::{
     expectations, lost,
@@ -111,7 +111,7 @@ impl Publish {
                     ));
                 }
                 if output == Output::Table {
-                    tell!("{text}");
+                    print_stderr!("{text}");
                 }
                 return Ok(());
             }
@@ -195,7 +195,7 @@ impl Adopt {
 fn warn(published: &api::Published, told: &Told, asked: (&Start, bool), output: Output) {
     // Programs read problems there, and nothing else.
     if let Some(warning) = warning(published, told, asked).filter(|_| output == Output::Table) {
-        tell!("warning: {warning}");
+        print_stderr!("warning: {warning}");
     }
 }
 

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use krakend_bundle::{
-    FileRef, KEY, MAX_BYTES, Manifest, Spec, for_each_file, has_reference, has_secret, inside,
+    BundleManifest, FileRef, MANIFEST_KEY, MAX_BUNDLE_BYTES, TestSpec, bundle_relative_path,
+    for_each_file, has_reference, has_secret,
 };
-use krakend_document::Format;
-use krakend_log::tell;
+use krakend_document::ConfigFormat;
+use krakend_log::print_stderr;
 use serde_json::Value;
 
 use super::lua_modules;
@@ -73,14 +74,14 @@ pub struct Source {
 
 impl Source {
     fn add(&mut self, content: Vec<u8>) -> FileRef {
-        let file = FileRef::of(&content);
+        let file = FileRef::from_content(&content);
         self.contents.insert(file.sha256.clone(), content);
         file
     }
 
     /// Refuses broken scripts and key sets. A manager's check cannot, because it does not get the files.
     pub fn check_files(&self, check: FileCheck) -> anyhow::Result<()> {
-        let Ok(Some(manifest)) = Manifest::of(&self.document) else {
+        let Ok(Some(manifest)) = BundleManifest::from_document(&self.document) else {
             return Ok(());
         };
         let read = |path: &str| {
@@ -106,12 +107,12 @@ impl Source {
 
     /// Stores the files whose lines a diff shows. The manager drops them after an hour, unless a version names them.
     pub async fn store_reviewable(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-        let manifest = Manifest::of(&self.document)
+        let manifest = BundleManifest::from_document(&self.document)
             .ok()
             .flatten()
             .unwrap_or_default();
         let files =
-            manifest.reviewable(&serde_json::from_slice(&self.document).unwrap_or_default());
+            manifest.reviewable_files(&serde_json::from_slice(&self.document).unwrap_or_default());
         let is_reviewable = |sha256: &str| files.iter().any(|it| it.1.sha256 == sha256);
         self.store_where(client, fleet, &is_reviewable).await
     }
@@ -140,7 +141,7 @@ impl Source {
 #[derive(Default)]
 struct Draft {
     text: String,
-    manifest: Manifest,
+    manifest: BundleManifest,
     source: Source,
     notes: Vec<String>,
 }
@@ -168,8 +169,12 @@ impl Reading {
                 self.read_directory(client, fleet, &dir, &main).await?
             } else {
                 // One that was exported has its manifest, and stays as it is.
-                let has_secrets = has_secret(&text) && Manifest::of(text.as_bytes()) == Ok(None);
-                if !self.has_references() && !has_secrets && Format::of_path(path) == Format::Json {
+                let has_secrets =
+                    has_secret(&text) && BundleManifest::from_document(text.as_bytes()) == Ok(None);
+                if !self.has_references()
+                    && !has_secrets
+                    && ConfigFormat::from_path(path) == ConfigFormat::Json
+                {
                     return Ok(Source {
                         document,
                         ..Source::default()
@@ -185,16 +190,16 @@ impl Reading {
             notes,
         } = draft;
         manifest.check_size().map_err(|why| anyhow!(why))?;
-        if manifest != Manifest::default() {
+        if manifest != BundleManifest::default() {
             ensure!(
-                Manifest::of(text.as_bytes()) == Ok(None),
-                "the configuration has `{KEY}` already: publish the file alone and without flags for variables, or remove that member"
+                BundleManifest::from_document(text.as_bytes()) == Ok(None),
+                "the configuration has `{MANIFEST_KEY}` already: publish the file alone and without flags for variables, or remove that member"
             );
             knows_bundles(client, fleet).await?;
         }
         // Programs read problems there, and nothing else.
         for note in notes.iter().filter(|_| output == Output::Table) {
-            tell!("{note}");
+            print_stderr!("{note}");
         }
         source.document = manifest.attach(&text).into_bytes();
         Ok(source)
@@ -210,14 +215,14 @@ impl Reading {
 
     /// A file that is no template.
     fn plain(&self, path: &Path, text: String, has_secrets: bool) -> anyhow::Result<Draft> {
-        let format = Format::of_path(path);
+        let format = ConfigFormat::from_path(path);
         let mut draft = Draft {
             text: format
                 .to_json(text)
                 .with_context(|| format!("reading {}", path.display()))?,
             ..Draft::default()
         };
-        if format != Format::Json {
+        if format != ConfigFormat::Json {
             draft.notes.push(format!(
                 "{} is {format}; it is published as JSON, and findings name lines of that",
                 path.display()
@@ -262,10 +267,10 @@ impl Reading {
         let mut draft = match rendered {
             None => self.plain(&dir.join(main), text, has_secrets)?,
             Some(rendered) => {
-                let mut manifest = Manifest {
+                let mut manifest = BundleManifest {
                     variables: rendered.variables,
                     render: rendered.render,
-                    ..Manifest::default()
+                    ..BundleManifest::default()
                 };
                 selectable = rendered.selectable_paths;
                 for (name, text) in rendered.sources {
@@ -310,7 +315,7 @@ impl Reading {
     fn main_in(&self, dir: &Path) -> anyhow::Result<String> {
         let recorded = template::recorded_layout(dir)?.map(|layout| layout.main);
         if let Some(main) = self.main.clone().or(recorded) {
-            return inside(&main)
+            return bundle_relative_path(&main)
                 .with_context(|| format!("--main {main} is not inside {}", dir.display()));
         }
         let found = MAIN.into_iter().find(|it| dir.join(it).is_file());
@@ -331,7 +336,7 @@ fn directory_of(file: &Path) -> anyhow::Result<(PathBuf, String)> {
     let below_here = file
         .to_str()
         .filter(|_| file.is_relative())
-        .and_then(inside);
+        .and_then(bundle_relative_path);
     if let Some(main) = below_here {
         return Ok((".".into(), main));
     }
@@ -344,7 +349,7 @@ fn directory_of(file: &Path) -> anyhow::Result<(PathBuf, String)> {
 
 /// Where the directory has the file that a configuration calls `path`.
 pub(super) fn locate(dir: &Path, path: &str) -> Option<PathBuf> {
-    inside(path)
+    bundle_relative_path(path)
         .map(|it| dir.join(it))
         .filter(|it| it.is_file())
 }
@@ -369,8 +374,8 @@ async fn knows_bundles(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
 fn content_of(path: &Path) -> anyhow::Result<Vec<u8>> {
     let bytes = std::fs::metadata(path).map_or(0, |it| it.len());
     ensure!(
-        bytes <= MAX_BYTES,
-        "{} has {bytes} bytes; a bundle may have {MAX_BYTES} in all",
+        bytes <= MAX_BUNDLE_BYTES,
+        "{} has {bytes} bytes; a bundle may have {MAX_BUNDLE_BYTES} in all",
         path.display()
     );
     read(path)
@@ -450,7 +455,8 @@ fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, Fil
         if is_api_description(&text) {
             continue;
         }
-        Spec::read_strictly(text.as_bytes()).map_err(|why| anyhow!("{}: {why}", path.display()))?;
+        TestSpec::parse_strict(text.as_bytes())
+            .map_err(|why| anyhow!("{}: {why}", path.display()))?;
         specs.insert(name, source.add(text.into_bytes()));
     }
     Ok(specs)

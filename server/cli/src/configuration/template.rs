@@ -14,8 +14,8 @@ use anyhow::Context;
 use krakend_api as api;
 use krakend_bundle::files::{FileSource, PublishedDirectory, join, stored_name};
 use krakend_bundle::{
-    Flexible, FlexibleError, NodeRendering, Preview, PreviewError, Previewer, TemplateRecord,
-    has_secret, preview_digest,
+    FlexibleConfig, FlexibleConfigError, NodeRendering, PreviewError, TemplatePreview,
+    TemplatePreviewer, TemplateRecord, has_secret, preview_digest,
 };
 
 use super::source::listed;
@@ -64,7 +64,7 @@ impl TemplateRequest<'_> {
     pub async fn render(&self) -> anyhow::Result<Option<RenderedTemplate>> {
         layout::require_own_directories(
             self.dir,
-            &krakend_bundle::Layout::from_environment(self.main),
+            &krakend_bundle::TemplateLayout::from_environment(self.main),
         )?;
         let files = PublishedDirectory(self.dir.to_owned());
         let flexible = match layout::load(&files, self.main, self.text) {
@@ -75,7 +75,7 @@ impl TemplateRequest<'_> {
         let has_references = self.has_references || sources.values().any(|it| has_secret(it));
         let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
         let previewer =
-            Previewer::new(&flexible, &files, self.values, &environment, has_references)?
+            TemplatePreviewer::new(&flexible, &files, self.values, &environment, has_references)?
                 .with_examples(self.examples);
         for (path, text) in includes::matching_files(&files, &previewer.possible_includes()) {
             sources.extend(stored_name(&path).map(|name| (name, text)));
@@ -93,7 +93,7 @@ impl TemplateRequest<'_> {
         };
         let list_paths = || listed(self.dir, ".").unwrap_or_default();
         let unread = flexible.unread_templates(&files, list_paths);
-        preview.gaps.extend(unread);
+        preview.missing_inputs.extend(unread);
         notes.extend(gaps::judge(&preview, &previewer, self)?);
         for (path, text) in &preview.includes {
             sources.insert(stored(path)?, text.clone());
@@ -102,7 +102,7 @@ impl TemplateRequest<'_> {
         let record = TemplateRecord {
             layout: flexible.layout().clone(),
             allow_warnings: self.allows_gaps,
-            unquoted_variables: previewer.unquoted(),
+            unquoted_variables: previewer.unquoted_variables(),
             rendered_sha256: serde_json::from_str(&preview.document)
                 .ok()
                 .map(|it| preview_digest(&it)),
@@ -136,7 +136,7 @@ impl TemplateRequest<'_> {
     }
 
     /// Like KrakenD, takes a valid document that is no valid template as it is, unless that would leave a variable unfilled or drop an action.
-    fn is_plain_after(&self, error: &FlexibleError) -> bool {
+    fn is_plain_after(&self, error: &FlexibleConfigError) -> bool {
         error.falls_back_to_raw_file()
             && !is_certainly_template(self.main, self.text)
             && !reads_variables(self.text)
@@ -144,7 +144,10 @@ impl TemplateRequest<'_> {
     }
 
     /// Nodes render only where they must, so that other bundles stay readable for every node.
-    async fn preview(&self, previewer: &Previewer<'_>) -> Result<Preview, PreviewError> {
+    async fn preview(
+        &self,
+        previewer: &TemplatePreviewer<'_>,
+    ) -> Result<TemplatePreview, PreviewError> {
         let renders_once = previewer.knows_all_computed()
             && (previewer.references_are_exact() || !self.nodes_can_render().await);
         let once = renders_once.then(|| previewer.with_references());
@@ -179,7 +182,7 @@ impl TemplateRequest<'_> {
     /// The template's own files, the includes of every branch, and all partials, which a computed name may select.
     fn sources(
         &self,
-        flexible: &Flexible,
+        flexible: &FlexibleConfig,
         files: &PublishedDirectory,
     ) -> anyhow::Result<BTreeMap<String, String>> {
         let mut sources = BTreeMap::new();
@@ -208,10 +211,14 @@ impl TemplateRequest<'_> {
         Ok(sources)
     }
 
-    fn describe(&self, preview: &Preview, previewer: &Previewer<'_>) -> Vec<String> {
+    fn describe(
+        &self,
+        preview: &TemplatePreview,
+        previewer: &TemplatePreviewer<'_>,
+    ) -> Vec<String> {
         let mut notes = Vec::new();
         let deferred = preview.deferred.join(", ");
-        let computed = previewer.computed().into_iter();
+        let computed = previewer.computed_variables().into_iter();
         let known = computed.filter_map(|name| Some((name, previewer.known().get(name)?)));
         if preview.required_on_nodes.is_some() {
             notes.push(format!(

@@ -118,7 +118,7 @@ pub async fn note_seat_waiters(client: &ApiClient, fleet: &str, number: u64, out
 
 fn note(rollout: &api::Rollout, output: Output) {
     if output == Output::Table && !rollout.waiting_for_seat.is_empty() {
-        krakend_log::tell!(
+        krakend_log::print_stderr!(
             "warning: without v{} until a seat is free: {}",
             rollout.version,
             rollout.waiting_for_seat.join(", ")
@@ -158,7 +158,7 @@ async fn follow(
                 if line != told {
                     // Programs read problems there, and nothing else.
                     if output == Output::Table {
-                        krakend_log::tell!("{line}");
+                        krakend_log::print_stderr!("{line}");
                     }
                     told = line;
                 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use krakend_api::{self as api, RolloutPhase as Phase};
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use krakend_settings::parse_duration;
 
 use super::{find, words};
@@ -115,7 +115,7 @@ pub async fn follow(
         // Programs read problems there, and nothing else.
         if news != told && output == Output::Table {
             let now = jiff::Timestamp::now().strftime(CLOCK);
-            tell!("{now}  {}{window}", news.replace('\n', "\n           "));
+            print_stderr!("{now}  {}{window}", news.replace('\n', "\n           "));
         }
         told = news;
         tokio::time::sleep(POLL).await;

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 use anyhow::bail;
 use krakend_api as api;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 
 use super::{Wait, explained, find, words};
 use crate::{
@@ -70,7 +70,9 @@ impl Start {
         }
         if let Some(freeze) = found.and_then(|it| it.freeze).filter(|_| attended) {
             let frozen = frozen(&freeze);
-            tell!("fleet {fleet} is frozen {frozen}\nthat stops pipelines, not you at a terminal");
+            print_stderr!(
+                "fleet {fleet} is frozen {frozen}\nthat stops pipelines, not you at a terminal"
+            );
         }
         Ok(self.parameters(attended))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use krakend_redact::{hide_in_text, placeholder};
+use krakend_redact::{placeholder, redact_text};
 
 use super::{
     positions::Index,
@@ -68,7 +68,7 @@ impl Findings {
             severity,
             code,
             place,
-            message: hide_in_text(&message, &mut |_| placeholder(None)),
+            message: redact_text(&message, &mut |_| placeholder(None)),
             protection: None,
         };
         let room = gathered.places.len() < MAX_FINDINGS;
@@ -104,7 +104,7 @@ impl Findings {
             severity: Severity::Warning,
             code,
             place,
-            message: hide_in_text(message, &mut |_| placeholder(None)),
+            message: redact_text(message, &mut |_| placeholder(None)),
             protection: Some(subject),
         });
     }

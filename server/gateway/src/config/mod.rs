@@ -154,12 +154,12 @@ fn read_source(walk: &mut Walk, source: &Source<'_>) -> Option<ServiceConfig> {
 /// The placeholders alone: whatever else is wrong where they stand may be their fault.
 fn hidden_secrets(document: &[u8]) -> Option<Report> {
     let text = std::str::from_utf8(document).ok()?;
-    let value = match text.contains(krakend_redact::PLACEHOLDER_BEGINS) {
+    let value = match text.contains(krakend_redact::PLACEHOLDER_PREFIX) {
         true => serde_json::from_str(text).ok()?,
         false => return None,
     };
     let mut walk = Walk::new(Strictness::Strict);
-    for pointer in krakend_redact::placeholders(&value) {
+    for pointer in krakend_redact::find_placeholders(&value) {
         let message = "this is a placeholder for a hidden secret; enter the secret, or start from `config export` (needs the operator role)".to_owned();
         walk.error("hidden-secret", pointer, message);
     }

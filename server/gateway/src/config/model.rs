@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
 use super::client_ip::ClientIpRules;
@@ -16,7 +16,7 @@ pub const CATCH_ALL: &str = "/__catchall";
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceConfig {
     /// The document's `version`, which decides whether the engine behaves as KrakenD 2.13 or 3.0.
-    pub syntax: Syntax,
+    pub syntax: SyntaxVersion,
     /// The document's `name`, empty when it has none.
     pub name: String,
     /// TCP port of the gateway; 8080 when the document has none.
@@ -129,7 +129,7 @@ pub struct Endpoint {
     /// The path that requests are matched against, in the syntax of the route table.
     pub route: String,
     /// The document's syntax version.
-    pub syntax: Syntax,
+    pub syntax: SyntaxVersion,
     /// Upper case.
     pub method: String,
     pub timeout: Duration,

@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use krakend_document::{ALIASES, Syntax, is_protecting, short_namespace};
+use krakend_document::{ALIASES, SyntaxVersion, is_protecting, short_namespace};
 
 use super::nearest::did_you_mean;
 use super::walk::{Object, Walk, is_comment, is_inert};
@@ -195,7 +195,7 @@ pub fn check_long_name(walk: &mut Walk, extra: &Object<'_>, name: &str) {
         } else {
             ignored(walk, "ignored-key", extra.to(name), short, message);
         }
-    } else if short != name && walk.syntax == Syntax::V4 {
+    } else if short != name && walk.syntax == SyntaxVersion::V4 {
         let message = format!(
             "{name:?} is the long name of {short:?}: nodes apply it, but a KrakenD 3.0 run without a node would ignore it; `krakend-cluster-manager config migrate` rewrites it"
         );

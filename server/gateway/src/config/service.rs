@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
 use super::convert::whole_number;
@@ -101,7 +101,7 @@ pub fn has_version(walk: &mut Walk, value: &Value) -> bool {
         return true;
     };
     let number = whole_number(version);
-    if let Some(syntax) = number.and_then(Syntax::from_number) {
+    if let Some(syntax) = number.and_then(SyntaxVersion::from_number) {
         walk.syntax = syntax;
         return true;
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use krakend_redact::push_token;
 use serde_json::{Map, Value};
 
@@ -26,7 +26,7 @@ const MAX_ADVISED: usize = 500;
 pub struct Walk {
     pub(super) strictness: Strictness,
     pub(super) findings: Findings,
-    pub(super) syntax: Syntax,
+    pub(super) syntax: SyntaxVersion,
     /// The service, endpoint or backend that is being read.
     pub(super) scope: Scope,
     /// Whether the service demands client certificates.
@@ -115,7 +115,7 @@ impl Walk {
         Walk {
             strictness,
             findings: Findings::default(),
-            syntax: Syntax::default(),
+            syntax: SyntaxVersion::default(),
             scope: Scope::service(),
             has_mtls: false,
             unsupported: Vec::new(),

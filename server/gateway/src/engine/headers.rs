@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 
 use super::escape;
 use crate::config::{AllowList, ServiceConfig};
@@ -13,10 +13,10 @@ use crate::header_values;
 pub const GATEWAY_VERSION: &str = concat!("krakend-node/", env!("CARGO_PKG_VERSION"));
 
 /// The release of KrakenD that the engine behaves as, for a document of this syntax version.
-pub fn gateway_version(syntax: Syntax) -> &'static str {
+pub fn gateway_version(syntax: SyntaxVersion) -> &'static str {
     match syntax {
-        Syntax::V3 => "2.13.8",
-        Syntax::V4 => "3.0.5",
+        SyntaxVersion::V3 => "2.13.8",
+        SyntaxVersion::V4 => "3.0.5",
     }
 }
 
@@ -33,8 +33,8 @@ impl VersionHeaders {
     pub fn of(config: &ServiceConfig) -> Self {
         // Static values, because each request clones them.
         let (mut response, user_agent) = match config.syntax {
-            Syntax::V3 => ("Version 2.13.8", "KrakenD Version 2.13.8"),
-            Syntax::V4 => ("Version 3.0.5", "KrakenD Version 3.0.5"),
+            SyntaxVersion::V3 => ("Version 2.13.8", "KrakenD Version 2.13.8"),
+            SyntaxVersion::V4 => ("Version 3.0.5", "KrakenD Version 3.0.5"),
         };
         if config.router.hide_version_header {
             response = "Version undefined";

@@ -65,7 +65,7 @@ pub use telemetry_pages::Stands;
 
 use std::sync::Arc;
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
 use crate::config::{Backend, Endpoint, ServiceConfig};
@@ -99,7 +99,7 @@ impl Place<'_> {
     /// KrakenD's log for a layer that is being built here, by the name that KrakenD gives it.
     pub fn log_of(&self, layer: &str) -> NamedLog {
         let prefix = match (self.endpoint, self.backend) {
-            (Some(endpoint), Some(backend)) if endpoint.syntax == Syntax::V4 => format!(
+            (Some(endpoint), Some(backend)) if endpoint.syntax == SyntaxVersion::V4 => format!(
                 "[BACKEND: {} {} -> {} {}]",
                 endpoint.method,
                 route(&endpoint.endpoint),
@@ -117,8 +117,8 @@ impl Place<'_> {
 pub fn log_prefix(endpoint: &Endpoint) -> String {
     let path = route(&endpoint.endpoint);
     match endpoint.syntax {
-        Syntax::V3 => format!("[ENDPOINT: {path}]"),
-        Syntax::V4 => format!("[ENDPOINT: {} {path}]", endpoint.method),
+        SyntaxVersion::V3 => format!("[ENDPOINT: {path}]"),
+        SyntaxVersion::V4 => format!("[ENDPOINT: {} {path}]", endpoint.method),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use krakend_redact::push_token;
 use serde_json::Value;
 
@@ -63,7 +63,7 @@ pub(crate) enum Weight {
 pub struct Notes {
     pub(crate) found: Vec<Note>,
     /// The syntax version of the document that the options are from.
-    pub syntax: Syntax,
+    pub syntax: SyntaxVersion,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ pub(crate) struct Note {
 }
 
 impl Notes {
-    pub fn for_syntax(syntax: Syntax) -> Self {
+    pub fn for_syntax(syntax: SyntaxVersion) -> Self {
         Notes {
             found: Vec::new(),
             syntax,

@@ -1,6 +1,6 @@
 //! `proxy`: how an endpoint's backends work together. These are its options; each way has a file of its own.
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
 use super::Notes;
@@ -41,7 +41,7 @@ impl Options {
         };
         let propagated = options.get(PROPAGATED).and_then(Value::as_array);
         let propagated = propagated.into_iter().flatten().filter_map(Value::as_str);
-        let is_v4 = endpoint.syntax == Syntax::V4;
+        let is_v4 = endpoint.syntax == SyntaxVersion::V4;
         Options {
             is_sequential: match options.get(STRATEGY).filter(|_| is_v4) {
                 Some(strategy) => strategy == SEQUENTIAL,
@@ -85,7 +85,7 @@ pub fn check(options: &Value, notes: &mut Notes) {
 }
 
 fn check_version_4_options(options: &Value, notes: &mut Notes) {
-    if notes.syntax == Syntax::V3 {
+    if notes.syntax == SyntaxVersion::V3 {
         for name in [STRATEGY, SANDBOXED]
             .into_iter()
             .filter(|name| options.get(name).is_some())

@@ -4,12 +4,12 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::Request;
-use krakend_gateway::{Syntax, gateway_version};
+use krakend_gateway::{SyntaxVersion, gateway_version};
 use serde_json::{Value, json};
 
 use crate::support::*;
 
-fn serve(backend: &Backend, syntax: Syntax, endpoint: &Value) -> Gateway {
+fn serve(backend: &Backend, syntax: SyntaxVersion, endpoint: &Value) -> Gateway {
     let host = format!("http://{}", backend.address);
     let gateway = Gateway::unconfigured();
     gateway.apply_document(
@@ -22,7 +22,7 @@ fn serve(backend: &Backend, syntax: Syntax, endpoint: &Value) -> Gateway {
 async fn headers_name_the_release_that_reads_the_documents_version() {
     let backend = Backend::start().await;
     let endpoint = json!({"endpoint": "/a", "input_headers": ["User-Agent"], "backend": [{"url_pattern": "/user"}]});
-    for syntax in [Syntax::V3, Syntax::V4] {
+    for syntax in [SyntaxVersion::V3, SyntaxVersion::V4] {
         let gateway = serve(&backend, syntax, &endpoint);
         let version = format!("Version {}", gateway_version(syntax));
         for path in ["/nowhere", "/a"] {
@@ -54,7 +54,7 @@ async fn a_sequential_strategy_fills_parameters_and_a_sandbox_repeats_the_body()
         let endpoint = json!({"endpoint": "/a", "method": "POST",
             "extra_config": {"proxy": {"strategy": "sequential", "force_sandboxed_request": is_sandboxed}},
             "backend": [{"url_pattern": "/user", "method": "GET"}, {"url_pattern": "/of/{resp0_id}", "method": "GET"}]});
-        let gateway = serve(&backend, Syntax::V4, &endpoint);
+        let gateway = serve(&backend, SyntaxVersion::V4, &endpoint);
         send_body(&client(), Request::post(gateway.url("/a")), "text").await;
         let last = backend.last();
         assert_eq!(
@@ -90,7 +90,7 @@ async fn a_token_check_with_its_long_name_applies_and_reads_claim_paths() {
             "alg": "HS256", "jwk_url": format!("http://{}/keys", backend.address), "disable_jwk_security": true,
             "roles": ["admin"], "roles_key": "apps.0.roles", "roles_key_is_nested": true,
             "propagate_claims": [["https://example.com/team", "X-Team"]]}}});
-    for (syntax, status) in [(Syntax::V3, 403), (Syntax::V4, 200)] {
+    for (syntax, status) in [(SyntaxVersion::V3, 403), (SyntaxVersion::V4, 200)] {
         let gateway = serve(&backend, syntax, &endpoint);
         assert_eq!(gateway.get("/a").await.status, 401);
         let request = Request::get(gateway.url("/a")).header("authorization", &bearer);

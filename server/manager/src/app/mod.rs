@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::Context;
 use krakend_gossip::{Gossip, Locator};
-use krakend_proto::{guests::raise_open_files, tls::LiveTls};
+use krakend_proto::{connection_limit::raise_open_file_limit, tls::ReloadableTls};
 use krakend_raft::{GroupConfig, GroupHandle, OpenError, PeerVerify, Timers, check_level};
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -55,7 +55,7 @@ pub(crate) struct App {
 /// Runs a manager until a signal ends it or something it cannot live without breaks.
 pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    raise_open_files();
+    raise_open_file_limit();
     data_dir::keep_private(&settings.data_dir);
     let settings = join::prepare(settings).await?;
     let (app, ports) = open(settings).await?;
@@ -206,7 +206,7 @@ fn open_verifier(settings: &Settings) -> anyhow::Result<Verifier> {
     opened.map_err(|error| WrongSettings(format!("license_key_file: {error}")).into())
 }
 
-async fn open_group(settings: &Settings, tls: LiveTls) -> anyhow::Result<GroupHandle> {
+async fn open_group(settings: &Settings, tls: ReloadableTls) -> anyhow::Result<GroupHandle> {
     let mut config = GroupConfig::new(settings.data_dir.clone(), settings.manager_node());
     config.timers = match settings.timers {
         TimersProfile::Lan => Timers::lan(),

@@ -7,9 +7,9 @@ use std::{
 
 use anyhow::{Context, anyhow};
 use krakend_cli::output::write_to;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use krakend_proto::join::{JoinSecret, discover};
-use krakend_settings::{host_and_port, parse_duration, read_secret, secret_words};
+use krakend_settings::{host_and_port, parse_duration, read_secret, split_secrets};
 
 use crate::settings::NODE_PORT;
 
@@ -35,7 +35,7 @@ impl HttpsCa {
     pub async fn run(self) -> anyhow::Result<()> {
         let seed =
             host_and_port(&self.seed, NODE_PORT).map_err(|reason| anyhow!("--seed: {reason}"))?;
-        let words = secret_words(&read_secret(&self.join_secret_file)?.text);
+        let words = split_secrets(&read_secret(&self.join_secret_file)?.text);
         let secrets: Result<Vec<_>, _> = words.iter().map(|it| JoinSecret::new(it)).collect();
         let secrets = secrets.context("the join secret cannot be used")?;
         let (started, mut reported) = (Instant::now(), String::new());
@@ -47,7 +47,7 @@ impl HttpsCa {
                 }
                 Err(error) if error.to_string() != reported => {
                     reported = error.to_string();
-                    tell!("waiting: {reported}");
+                    print_stderr!("waiting: {reported}");
                 }
                 Err(_) => {}
             }

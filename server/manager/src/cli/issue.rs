@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use krakend_cli::{Output, commands, output::say, tables};
 use krakend_domain::LicenseClaims;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 
 use crate::{
     clock,
@@ -140,7 +140,7 @@ impl NewKey {
     /// Writes the file and prints the line for the managers.
     pub fn run(self) -> anyhow::Result<()> {
         let (_, line) = IssuerKey::create(&self.out, self.algorithm)?;
-        let is_file = !krakend_settings::is_standard(&self.out);
+        let is_file = !krakend_settings::is_stdio(&self.out);
         let secret = match self.algorithm {
             Algorithm::Eddsa => "put the line above into every manager's license_key_file",
             Algorithm::Hs256 => {
@@ -149,9 +149,9 @@ impl NewKey {
         };
         if is_file {
             say(&line)?;
-            tell!("issue with --key-file {}; {secret}", self.out.display());
+            print_stderr!("issue with --key-file {}; {secret}", self.out.display());
         } else {
-            tell!("{line}\n{secret}");
+            print_stderr!("{line}\n{secret}");
         }
         Ok(())
     }

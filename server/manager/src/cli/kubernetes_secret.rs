@@ -8,7 +8,7 @@ use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use krakend_cli::Output;
-use krakend_connect::Connector;
+use krakend_connect::HttpsConnector;
 use krakend_domain::Digest;
 use serde_json::{Map, Value, json};
 
@@ -90,7 +90,7 @@ impl KubernetesSecret {
 
 /// The Secrets of the pod's namespace, as its service account sees them.
 struct SecretsApi {
-    client: Client<Connector, Full<Bytes>>,
+    client: Client<HttpsConnector, Full<Bytes>>,
     url: String,
     token: String,
 }
@@ -122,7 +122,7 @@ impl SecretsApi {
             text.map(|it| it.trim().to_owned())
         };
         let (namespace, token) = (read("namespace")?, read("token")?);
-        let connector = Connector::new(
+        let connector = HttpsConnector::new(
             Some(&account.join("ca.crt")),
             "the service account's ca.crt",
         )?;

@@ -20,7 +20,7 @@ pub fn completion(shell: Shell) -> anyhow::Result<()> {
 
 /// `man DIR`: one page for the program and one for each command.
 pub fn pages(directory: &Path) -> anyhow::Result<()> {
-    if krakend_settings::is_standard(directory) {
+    if krakend_settings::is_stdio(directory) {
         bail!("there is a page for each command: name a directory for them");
     }
     std::fs::create_dir_all(directory)

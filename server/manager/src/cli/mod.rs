@@ -57,8 +57,9 @@ pub struct Arguments {
 impl Arguments {
     /// Reads the command line. Ends the process with a message when it is wrong.
     pub fn from_command_line() -> Self {
-        Self::read(std::env::args_os())
-            .unwrap_or_else(|error| std::process::exit(console::explain(&error, WRONG_USE).into()))
+        Self::read(std::env::args_os()).unwrap_or_else(|error| {
+            std::process::exit(console::print_usage(&error, WRONG_USE).into())
+        })
     }
 
     /// A flag that starts a manager makes no sense with a command, and is refused rather than ignored. In the

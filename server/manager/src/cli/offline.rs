@@ -4,7 +4,7 @@ use std::{io::IsTerminal, path::PathBuf};
 
 use anyhow::{Context, bail};
 use krakend_cli::{Output, output::say, tables::plural};
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use krakend_raft::{Founded, Survey};
 use serde_json::json;
 use uuid::Uuid;
@@ -41,7 +41,7 @@ impl Place {
             data_dir: self.data_dir.clone(),
             ..Partial::default()
         };
-        krakend_proto::private::by_default();
+        krakend_proto::private_files::set_umask();
         Ok(Settings::load(
             flags,
             krakend_settings::variables(),
@@ -72,7 +72,7 @@ impl Recover {
                 format!("{}\n\nNothing was changed.", plan(&survey))
             });
         }
-        tell!("{}", plan(&survey));
+        print_stderr!("{}", plan(&survey));
         let group_id = match &self.group_id {
             Some(given) => given.clone(),
             None => ask()?,
@@ -93,7 +93,7 @@ fn ask() -> anyhow::Result<String> {
     if !input.is_terminal() {
         bail!("nothing was changed: repeat it with --group-id ID, or from a terminal");
     }
-    tell!("\nType the group's id to continue:");
+    print_stderr!("\nType the group's id to continue:");
     let mut line = String::new();
     input.read_line(&mut line)?;
     Ok(line)

@@ -17,7 +17,7 @@ use krakend_cli::{
     unnamed::Unnamed,
 };
 use krakend_domain::Digest;
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use krakend_raft::{BackupContents, BackupMeta, RestoreOrder, read_backup, verify_backup};
 use krakend_storage::{BackupFile, WrittenBackup};
 use serde_json::{Value, json};
@@ -67,12 +67,12 @@ pub async fn save(
     output: Output,
 ) -> anyhow::Result<()> {
     // Before anything is asked for: a name that is taken should cost nothing.
-    if krakend_settings::is_standard(file) {
+    if krakend_settings::is_stdio(file) {
         let mut held = Unnamed::for_output("a backup")?;
         fetch(client, stale, held.file()).await?;
         let (meta, written) = verify_backup(&held.path()).context(NOT_KEPT)?;
         held.give()?;
-        tell!("{}", saved(&meta, &written, "saved", output)?);
+        print_stderr!("{}", saved(&meta, &written, "saved", output)?);
         return Ok(());
     }
     let mut target = BackupFile::create(file, force)?;
@@ -127,7 +127,7 @@ pub fn inspect(file: &Path, output: Output) -> anyhow::Result<()> {
 }
 
 fn read(file: &Path) -> anyhow::Result<BackupContents> {
-    if !krakend_settings::is_standard(file) {
+    if !krakend_settings::is_stdio(file) {
         return Ok(read_backup(file)?);
     }
     let held = Unnamed::of_input()?;

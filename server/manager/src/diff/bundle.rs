@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use krakend_api::{ChangeKind, ConfigurationChange};
-use krakend_bundle::{KEY, TemplateRecord};
+use krakend_bundle::{MANIFEST_KEY, TemplateRecord};
 use serde_json::Value;
 
 const PARTS: [(&str, &str); 4] = [
@@ -16,7 +16,7 @@ const PARTS: [(&str, &str); 4] = [
 pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
     let mut changes = Vec::new();
     for (part, word) in PARTS {
-        let (old, new) = (&old[KEY][part], &new[KEY][part]);
+        let (old, new) = (&old[MANIFEST_KEY][part], &new[MANIFEST_KEY][part]);
         let names = [old, new].into_iter().filter_map(Value::as_object);
         for name in names
             .flat_map(|it| it.keys())

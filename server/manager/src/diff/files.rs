@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_api::{ConfigurationChange, FileDiff};
-use krakend_bundle::{FileRef, KEY, Manifest};
+use krakend_bundle::{BundleManifest, FileRef, MANIFEST_KEY};
 use serde_json::Value;
 
 use super::text::unified_text;
@@ -24,8 +24,8 @@ pub fn file_diffs(
     read: &dyn Fn(&FileRef) -> Option<String>,
 ) -> Vec<FileDiff> {
     let reviewable = |document: &Value| -> BTreeMap<String, FileRef> {
-        let manifest = Manifest::read(&document[KEY]).unwrap_or_default();
-        let files = manifest.reviewable(document).into_iter();
+        let manifest = BundleManifest::from_member(&document[MANIFEST_KEY]).unwrap_or_default();
+        let files = manifest.reviewable_files(document).into_iter();
         files
             .filter(|(name, _)| *name != krakend_bundle::TemplateRecord::FILE)
             .filter(|(name, _)| !hides_secrets || !manifest.sources.contains_key(*name))
@@ -80,15 +80,17 @@ mod tests {
     fn a_script_shows_its_lines_and_a_key_set_only_its_size() {
         let texts = ["a()\nb()\n", "a()\nc()\n"];
         let [old, new] = texts.map(|text| {
-            let file = FileRef::of(text.as_bytes());
+            let file = FileRef::from_content(text.as_bytes());
             let extra = json!({
                 "modifier/lua-proxy": {"sources": ["a.lua"]},
                 "auth/validator": {"jwk_local_path": "keys.json"},
             });
-            json!({"endpoints": [{"extra_config": extra}], KEY: {"files": {"a.lua": file, "keys.json": file}}})
+            json!({"endpoints": [{"extra_config": extra}], MANIFEST_KEY: {"files": {"a.lua": file, "keys.json": file}}})
         });
         let read = |file: &FileRef| {
-            let found = texts.iter().find(|it| FileRef::of(it.as_bytes()) == *file);
+            let found = texts
+                .iter()
+                .find(|it| FileRef::from_content(it.as_bytes()) == *file);
             found.map(|it| (*it).to_owned())
         };
         let mut changes = structural(&old, &new).changes;
@@ -100,7 +102,7 @@ mod tests {
     #[test]
     fn a_template_shows_its_lines_only_with_its_secrets() {
         let text = r#"{{ $value := "hunter2" }}"#;
-        let new = json!({KEY: {"sources": {"krakend.tmpl": FileRef::of(text.as_bytes())}}});
+        let new = json!({MANIFEST_KEY: {"sources": {"krakend.tmpl": FileRef::from_content(text.as_bytes())}}});
         let diffs =
             |hides_secrets| file_diffs(&json!({}), &new, hides_secrets, &|_| Some(text.into()));
         assert!(diffs(true).is_empty());

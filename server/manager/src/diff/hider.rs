@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use krakend_redact::{hide_in_json, placeholder};
+use krakend_redact::{placeholder, redact_json};
 use serde_json::Value;
 
 /// Hides secrets in two documents so that one can still see where they differ: equal values get equal numbers.
 pub fn hide(old: &mut Value, new: &mut Value) {
     let mut seen: HashMap<String, usize> = HashMap::new();
     for document in [old, new] {
-        hide_in_json(document, &mut |secret| {
+        redact_json(document, &mut |secret| {
             let next = seen.len() + 1;
             let number = seen.entry(secret.to_owned()).or_insert(next);
             placeholder(Some(*number))

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use krakend_bundle::{KEY, for_each_file, has_reference};
+use krakend_bundle::{MANIFEST_KEY, for_each_file, has_reference};
 use krakend_document::shorten_namespaces;
 use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::{NO_ROUTE, as_krakend_reads};
@@ -68,7 +68,7 @@ impl NormalizedDocument {
     pub fn of(document: &Value) -> Self {
         let mut root = as_krakend_reads(document).into_owned();
         shorten_namespaces(&mut root);
-        let manifest = &document[KEY];
+        let manifest = &document[MANIFEST_KEY];
         for_each_file(&mut root, &mut |path, _| {
             *path = match manifest["files"][path.as_str()]["sha256"].as_str() {
                 Some(digest) => digest.into(),
@@ -104,7 +104,7 @@ impl NormalizedDocument {
 }
 
 pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
-    let has_other_variables = old[KEY]["variables"] != new[KEY]["variables"];
+    let has_other_variables = old[MANIFEST_KEY]["variables"] != new[MANIFEST_KEY]["variables"];
     let (old, new) = (NormalizedDocument::of(old), NormalizedDocument::of(new));
     // A restart reads secrets, files and the binary anew.
     let is_unknown = change != RolloutChange::Version || old.is_preview || new.is_preview;
@@ -302,7 +302,7 @@ mod tests {
         json!({
             "version": 3,
             "endpoints": [{"endpoint": "/a/{id}", "extra_config": extra, "backend": backend}],
-            KEY: {"files": {"a.lua": {"sha256": "1"}}},
+            MANIFEST_KEY: {"files": {"a.lua": {"sha256": "1"}}},
         })
     }
 
@@ -348,7 +348,7 @@ mod tests {
             (|it| it["endpoints"][0]["method"] = json!("get"), [false; 3]),
             (|it| it["timeout"] = json!("9s"), [true, false, false]),
             (
-                |it| it[KEY]["files"]["a.lua"]["sha256"] = json!("2"),
+                |it| it[MANIFEST_KEY]["files"]["a.lua"]["sha256"] = json!("2"),
                 [true, true, false],
             ),
             (
@@ -411,7 +411,7 @@ mod tests {
             [true; 3]
         );
         let mut unbundled = document();
-        unbundled[KEY] = json!({});
+        unbundled[MANIFEST_KEY] = json!({});
         assert_eq!(
             flags(&unbundled, &unbundled, RolloutChange::Version),
             [true, true, false]

@@ -50,7 +50,7 @@ pub fn structural(old: &Value, new: &Value) -> Difference {
 }
 
 fn outside(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
-    let leaves = values::compare_fields(old, new, &["endpoints", krakend_bundle::KEY]);
+    let leaves = values::compare_fields(old, new, &["endpoints", krakend_bundle::MANIFEST_KEY]);
     leaves
         .into_iter()
         .map(|leaf| ConfigurationChange {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use krakend_connect::Connector;
+use krakend_connect::HttpsConnector;
 use krakend_domain::{CheckKind, CheckOutcome, ExternalCheck, Millis, Rollout};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -129,7 +129,7 @@ async fn send(
     }
     let pem = check.ca_pem.as_ref().map(String::as_bytes);
     let client =
-        Client::builder(TokioExecutor::new()).build(Connector::with_authorities(pem, CA_SETTING)?);
+        Client::builder(TokioExecutor::new()).build(HttpsConnector::with_ca_pem(pem, CA_SETTING)?);
     let response = client
         .request(request.body(Full::new(Bytes::from(body)))?)
         .await?;

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Uri};
 use krakend_api::ExternalCheckRequest;
-use krakend_connect::Connector;
+use krakend_connect::HttpsConnector;
 use krakend_domain::{CheckCredential, CheckKind, ExternalCheck};
 
 use super::{CA_SETTING, CheckContext, prometheus};
@@ -84,7 +84,7 @@ pub fn validate(request: ExternalCheckRequest) -> Result<ExternalCheck, InvalidC
         return Err(InvalidCheckError::UserInUrl);
     }
     if let Some(pem) = &request.ca_pem {
-        let connector = Connector::with_authorities(Some(pem.as_bytes()), CA_SETTING);
+        let connector = HttpsConnector::with_ca_pem(Some(pem.as_bytes()), CA_SETTING);
         if connector.is_err() || !pem.contains("BEGIN CERTIFICATE") {
             return Err(InvalidCheckError::Certificate);
         }

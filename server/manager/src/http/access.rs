@@ -10,7 +10,7 @@ use krakend_domain::{
     AuditActor, AuditChannel, ClusterState, Command, Digest, FleetName, JoinRole, NodeId, TokenId,
     TokenRecord, TokenRole, TokenScope,
 };
-use krakend_proto::guests::Guest;
+use krakend_proto::connection_limit::ConnectionSlot;
 use sha2::Digest as _;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -55,7 +55,7 @@ pub struct Origin {
     /// What is done, where the command alone does not say it.
     pub action: Option<&'static str>,
     /// The place of the connection, which whoever has a token keeps.
-    pub guest: Option<Arc<Guest>>,
+    pub guest: Option<Arc<ConnectionSlot>>,
 }
 
 impl FromRequestParts<Arc<Api>> for Origin {
@@ -233,7 +233,7 @@ impl Caller {
     /// Its request begins, unless its token has reached a limit.
     fn begin(mut self, api: &Api) -> Result<Self, Failure> {
         if let Some(guest) = &self.origin.guest {
-            guest.is_known();
+            guest.exempt_from_limit();
         }
         if let Some(scope) = &self.scope {
             self.place = api.shared.limits.begin(self.id, scope, Instant::now())?;

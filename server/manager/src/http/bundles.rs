@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use krakend_api as api;
-use krakend_bundle::{MAX_BYTES, Manifest};
+use krakend_bundle::{BundleManifest, MAX_BUNDLE_BYTES};
 use krakend_domain::{
     Command, CommandError, Digest, GatewayKind, NodeState, StoredBundleFile, UploadChunk,
 };
@@ -39,15 +39,17 @@ const RENDER_WITHIN: Duration = Duration::from_secs(25);
 const MAX_ASKED: usize = 3;
 
 /// `None` for a plain document.
-pub fn manifest(document: &[u8]) -> Result<Option<Manifest>, Failure> {
-    let read = Manifest::of(document);
+pub fn manifest(document: &[u8]) -> Result<Option<BundleManifest>, Failure> {
+    let read = BundleManifest::from_document(document);
     read.map_err(|why| Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "malformed", why))
 }
 
 /// The contents that a document names; `None` for a plain one.
 pub fn files(document: &[u8]) -> Result<Option<Vec<Digest>>, Failure> {
     Ok(manifest(document)?.map(|manifest| {
-        let all = manifest.all().filter_map(|(_, it)| it.sha256.parse().ok());
+        let all = manifest
+            .all_files()
+            .filter_map(|(_, it)| it.sha256.parse().ok());
         let mut all: Vec<_> = all.collect();
         all.sort_unstable();
         all.dedup();
@@ -82,9 +84,9 @@ pub async fn store(
 ) -> Result<Response, Failure> {
     let (fleet, sha256) = (fleet_name(&fleet)?, digest(&sha256)?);
     caller.may_change_fleet(&fleet)?;
-    if body.len() as u64 > MAX_BYTES {
+    if body.len() as u64 > MAX_BUNDLE_BYTES {
         let text = format!(
-            "the file has {} bytes; the limit is {MAX_BYTES}",
+            "the file has {} bytes; the limit is {MAX_BUNDLE_BYTES}",
             body.len()
         );
         return Err(Failure::new(

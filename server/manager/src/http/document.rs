@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use axum::http::StatusCode;
 use krakend_domain::{Digest, VersionRecord};
-use krakend_redact::{hide_in_json, placeholder};
+use krakend_redact::{placeholder, redact_json};
 use sha2::Digest as _;
 
 use super::{
@@ -94,7 +94,7 @@ fn broken(version: &VersionRecord, reason: &str) -> Failure {
 pub async fn without_secrets(version: &VersionRecord) -> Result<serde_json::Value, Failure> {
     let mut document = document(version)?;
     let hide = |document: &mut serde_json::Value| {
-        hide_in_json(document, &mut |_| placeholder(None));
+        redact_json(document, &mut |_| placeholder(None));
     };
     if version.size_bytes < LARGE_BYTES as u64 {
         hide(&mut document);

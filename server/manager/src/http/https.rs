@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::Context;
-use krakend_proto::guests::Guests;
+use krakend_proto::connection_limit::ConnectionLimiter;
 use krakend_storage::write_atomic;
 use rustls::{
     ServerConfig,
@@ -81,7 +81,7 @@ pub fn certificates(api: &Arc<Api>) -> anyhow::Result<Arc<Certificates>> {
 /// A thread's connections after their handshakes.
 pub(super) fn start(
     api: &Arc<Api>,
-    (dealt, guests): (Dealt, Guests),
+    (dealt, guests): (Dealt, ConnectionLimiter),
     certificates: Arc<Certificates>,
 ) -> mpsc::Receiver<Arrived> {
     let (ready, taken) = mpsc::channel(64);
@@ -196,7 +196,7 @@ async fn keep(api: Arc<Api>, certificates: Arc<Certificates>, mut shown: Materia
 
 async fn accept(
     api: Arc<Api>,
-    (mut dealt, guests): (Dealt, Guests),
+    (mut dealt, guests): (Dealt, ConnectionLimiter),
     certificates: Arc<Certificates>,
     ready: mpsc::Sender<Arrived>,
 ) {
@@ -207,12 +207,12 @@ async fn accept(
             () = api.stop.cancelled() => return,
         };
         let (acceptor, ready) = (TlsAcceptor::from(certificates.current()), ready.clone());
-        let (guest, places) = (guests.enter(), places.clone());
+        let (guest, places) = (guests.admit(), places.clone());
         tokio::spawn(async move {
             let securing = tokio::time::timeout(HANDSHAKE_WITHIN, secure(stream, acceptor, places));
             let wire = tokio::select! {
                 wire = securing => wire.ok().flatten(),
-                () = guest.cut_off() => None,
+                () = guest.evicted() => None,
             };
             if let Some(wire) = wire {
                 // Nobody takes it when the manager stops.

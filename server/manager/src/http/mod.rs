@@ -78,7 +78,7 @@ use axum::{
     routing::{MethodRouter, delete, get, post, put},
 };
 use krakend_gossip::Gossip;
-use krakend_proto::guests::Guests;
+use krakend_proto::connection_limit::ConnectionLimiter;
 use krakend_raft::GroupHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -126,7 +126,7 @@ pub async fn serve(api: Arc<Api>, listener: TcpListener) -> anyhow::Result<()> {
         true => Some(https::certificates(&api)?),
     };
     let service = router(api.clone());
-    let guests = Guests::by_open_files();
+    let guests = ConnectionLimiter::from_open_file_limit();
     threads::run(listener, stop.clone(), move |dealt| {
         let (api, service, certificates) = (api.clone(), service.clone(), certificates.clone());
         let guests = guests.clone();

@@ -13,7 +13,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{Command, NodeId};
-use krakend_log::Place;
+use krakend_log::LogCursor;
 use krakend_proto::node::{ReadDocument, ReadLog, ReadLogLevel, SetLogLevel, question::Question};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -48,9 +48,9 @@ impl LogQuery {
         self.lines.unwrap_or(200).min(MAX_LINES)
     }
 
-    fn after(&self) -> Result<Option<Place>, Failure> {
+    fn after(&self) -> Result<Option<LogCursor>, Failure> {
         let after = self.after.as_deref().map(str::parse).transpose();
-        after.map_err(|error: krakend_log::PlaceError| {
+        after.map_err(|error: krakend_log::ParseCursorError| {
             Failure::bad_request("bad-cursor", format!("after is {error}"))
         })
     }
@@ -298,7 +298,7 @@ pub async fn manager_log(
     Ok(Json(api::ManagerLog {
         manager: api.settings.name.clone(),
         lines: lines.collect(),
-        last: Some(part.place.to_string()),
+        last: Some(part.cursor.to_string()),
         missed: part.missed,
     }))
 }

@@ -20,7 +20,9 @@ use axum::{
     serve::{IncomingStream, Listener},
 };
 use hyper::body::{Frame, SizeHint};
-use krakend_proto::guests::{Asking, Attended, Guest, Guests};
+use krakend_proto::connection_limit::{
+    ActiveRequestGuard, ConnectionLimiter, ConnectionSlot, LimitedStream,
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpSocket, TcpStream},
@@ -73,17 +75,17 @@ pub struct Guarded {
 }
 
 enum Source {
-    Plain(Dealt, Guests),
+    Plain(Dealt, ConnectionLimiter),
     /// After their handshakes.
     Tls(mpsc::Receiver<Arrived>),
 }
 
 /// A connection, who is at its other end, and its place.
-pub type Arrived = (Wire, SocketAddr, Arc<Guest>);
+pub type Arrived = (Wire, SocketAddr, Arc<ConnectionSlot>);
 
 impl Guarded {
     /// `dropped` counts the readers that were hung up on.
-    pub(super) fn plain(dealt: Dealt, guests: Guests, dropped: Arc<AtomicU64>) -> Self {
+    pub(super) fn plain(dealt: Dealt, guests: ConnectionLimiter, dropped: Arc<AtomicU64>) -> Self {
         Self {
             address: dealt.address(),
             source: Source::Plain(dealt, guests),
@@ -106,7 +108,7 @@ impl Guarded {
 }
 
 impl Listener for Guarded {
-    type Io = Stall<Attended<Wire>>;
+    type Io = Stall<LimitedStream<Wire>>;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
@@ -115,7 +117,7 @@ impl Listener for Guarded {
                 let (stream, address) = dealt.accept().await;
                 // Without it small answers wait for an acknowledgement; that it fails is no reason to refuse.
                 let _ = stream.set_nodelay(true);
-                (Wire::Plain(stream), address, guests.enter())
+                (Wire::Plain(stream), address, guests.admit())
             }
             Source::Tls(ready) => match ready.recv().await {
                 Some(accepted) => accepted,
@@ -123,7 +125,7 @@ impl Listener for Guarded {
                 None => std::future::pending().await,
             },
         };
-        let attended = Attended::new(wire, guest);
+        let attended = LimitedStream::new(wire, guest);
         (Stall::new(attended, LIMIT, self.dropped.clone()), address)
     }
 
@@ -137,14 +139,14 @@ impl Listener for Guarded {
 pub struct Peer {
     pub address: SocketAddr,
     /// The place of the connection.
-    pub guest: Option<Arc<Guest>>,
+    pub guest: Option<Arc<ConnectionSlot>>,
 }
 
 impl Connected<IncomingStream<'_, Guarded>> for Peer {
     fn connect_info(stream: IncomingStream<'_, Guarded>) -> Self {
         Self {
             address: *stream.remote_addr(),
-            guest: Some(stream.io().inner.guest().clone()),
+            guest: Some(stream.io().inner.slot().clone()),
         }
     }
 }
@@ -153,7 +155,7 @@ impl Connected<IncomingStream<'_, Guarded>> for Peer {
 pub async fn attend(request: Request, next: Next) -> Response {
     let peer = request.extensions().get::<ConnectInfo<Peer>>();
     let guest = peer.and_then(|peer| peer.0.guest.as_ref());
-    let asking = guest.map(|guest| guest.asks());
+    let asking = guest.map(|guest| guest.begin_request());
     let response = next.run(request).await;
     response.map(|body| {
         Body::new(Answer {
@@ -165,7 +167,7 @@ pub async fn attend(request: Request, next: Next) -> Response {
 
 struct Answer {
     body: Body,
-    _asking: Option<Asking>,
+    _asking: Option<ActiveRequestGuard>,
 }
 
 impl HttpBody for Answer {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use krakend_connect::Connector;
+use krakend_connect::HttpsConnector;
 
 use crate::{clock, settings::InfluxSettings};
 
@@ -27,7 +27,7 @@ pub struct Later {
 
 /// Sends lines, and remembers how many bytes of them are taken at a time.
 pub struct Sender {
-    http: Client<Connector, Full<Bytes>>,
+    http: Client<HttpsConnector, Full<Bytes>>,
     settings: InfluxSettings,
     most_bytes: usize,
 }
@@ -35,7 +35,7 @@ pub struct Sender {
 impl Sender {
     /// For `http` and `https`. The authorities are read once: a changed file takes a restart, as for every other client.
     pub fn new(settings: InfluxSettings) -> Result<Self> {
-        let connector = Connector::new(settings.ca_file.as_deref(), "influx_ca_file")?;
+        let connector = HttpsConnector::new(settings.ca_file.as_deref(), "influx_ca_file")?;
         Ok(Self {
             http: Client::builder(TokioExecutor::new()).build(connector),
             settings,

@@ -183,8 +183,8 @@ impl IssuerKey {
         };
         let text = Zeroizing::new(format!("{kind}:{}\n", hex(seed.as_slice())));
         let write = || -> std::io::Result<()> {
-            if krakend_settings::is_standard(path) {
-                krakend_settings::hide_output();
+            if krakend_settings::is_stdio(path) {
+                krakend_settings::restrict_stdout_permissions();
                 return console::write(text.as_bytes()).map(drop);
             }
             let mut file = std::fs::OpenOptions::new()

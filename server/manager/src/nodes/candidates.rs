@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use krakend_domain::{Digest, FleetName, GatewayKind, NodeId};
 use krakend_gateway::Heard;
 use krakend_proto::node::{CheckDocument, question::Question as Asks};
@@ -202,7 +202,7 @@ async fn ask_any(
 }
 
 /// The fleet's nodes that can be asked, by the syntax that their KrakenD reads, each group in random order.
-fn able(port: &NodePort, fleet: &FleetName) -> BTreeMap<Syntax, Vec<NodeId>> {
+fn able(port: &NodePort, fleet: &FleetName) -> BTreeMap<SyntaxVersion, Vec<NodeId>> {
     let state = port.group.stale().state;
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for node in state.nodes_of(fleet) {
@@ -212,7 +212,7 @@ fn able(port: &NodePort, fleet: &FleetName) -> BTreeMap<Syntax, Vec<NodeId>> {
             .is_some_and(|it| it.checks_documents);
         if node.gateway == GatewayKind::Krakend && checks {
             groups
-                .entry(Syntax::of_release(&node.gateway_version))
+                .entry(SyntaxVersion::from_release(&node.gateway_version))
                 .or_default()
                 .push(node.id);
         }

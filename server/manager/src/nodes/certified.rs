@@ -7,7 +7,7 @@ use krakend_domain::{
 };
 use krakend_proto::{
     node as wire,
-    tls::{CertificateDer, Judgement},
+    tls::{CertificateDer, CertificateVerdict},
 };
 use krakend_raft::ProposeError;
 use tonic::{Request, Status};
@@ -89,13 +89,13 @@ pub fn certified_once<T>(port: &NodePort, request: &Request<T>) -> Result<Certif
 fn judge(port: &NodePort, chain: &[CertificateDer<'_>]) -> Result<Certified, Unfit> {
     let ring = port.trust.ring();
     let secret = |root: usize| ring.all().nth(root).map_or(ring.in_use().id, |it| it.id);
-    let (secret, expired) = match port.trust.nodes().judge(chain) {
-        Judgement::Trusted { root } => (secret(root), false),
-        Judgement::Expired { root, not_after_ms } => {
+    let (secret, expired) = match port.trust.nodes().verify_client(chain) {
+        CertificateVerdict::Trusted { root } => (secret(root), false),
+        CertificateVerdict::Expired { root, not_after_ms } => {
             outlived(port, not_after_ms)?;
             (secret(root), true)
         }
-        Judgement::Unknown { reason } => {
+        CertificateVerdict::Unknown { reason } => {
             return Err(refused(
                 "certificate-unknown",
                 format!(

@@ -81,7 +81,8 @@ async fn spend_token(
     peer: Option<IpAddr>,
     request: &wire::EnrollRequest,
 ) -> Result<(NodeId, FleetName), Status> {
-    let invalid = |error: krakend_proto::FieldError| Status::invalid_argument(error.to_string());
+    let invalid =
+        |error: krakend_proto::FieldLengthError| Status::invalid_argument(error.to_string());
     let token_id = uuid_from("token_id", &request.token_id).map_err(invalid)?;
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
     known(port, peer, (token_id, secret_sha256)).await?;

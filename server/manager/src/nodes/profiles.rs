@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use krakend_bundle::KEY;
-use krakend_document::{Syntax, for_each_namespace};
+use krakend_bundle::MANIFEST_KEY;
+use krakend_document::{SyntaxVersion, for_each_namespace};
 use krakend_domain::{
     Command, EjectedHost, MAX_EJECTED_HOSTS, NodeCapability, NodeId, NodeProfile, PROFILE_LEVEL,
 };
@@ -63,10 +63,10 @@ pub async fn record(port: &NodePort, node_id: NodeId, profile: &NodeProfile) {
 pub fn required_capabilities(document: &[u8]) -> BTreeSet<NodeCapability> {
     let document: Value = serde_json::from_slice(document).unwrap_or_default();
     let mut required = BTreeSet::new();
-    if Syntax::of_document(&document) == Some(Syntax::V4) {
+    if SyntaxVersion::from_document(&document) == Some(SyntaxVersion::V4) {
         required.insert(NodeCapability::Syntax4);
     }
-    if document[KEY]["render"].is_object() {
+    if document[MANIFEST_KEY]["render"].is_object() {
         required.insert(NodeCapability::Templates);
     }
     for_each_namespace(&document, &mut |name, options| match name {
@@ -112,12 +112,12 @@ mod tests {
             "modifier/response-headers": {},
             "krakend-node/failover": {},
         });
-        let all = json!({"version": "4", KEY: {"render": {}}, "endpoints": [{"endpoint": "/a/*", "backend": [{"extra_config": extra}]}]});
+        let all = json!({"version": "4", MANIFEST_KEY: {"render": {}}, "endpoints": [{"endpoint": "/a/*", "backend": [{"extra_config": extra}]}]});
         assert_eq!(
             required_capabilities(all.to_string().as_bytes()),
             NodeCapability::ALL.into()
         );
-        let ordinary = json!({"version": 3, "name": "header.Id", KEY: {"sources": {}}});
+        let ordinary = json!({"version": 3, "name": "header.Id", MANIFEST_KEY: {"sources": {}}});
         assert!(required_capabilities(ordinary.to_string().as_bytes()).is_empty());
     }
 }

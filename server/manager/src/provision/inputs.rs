@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use krakend_domain::{Digest, FleetName};
 use krakend_proto::join::{JoinSecret, MIN_SECRET_CHARS, ShortSecretError};
-use krakend_settings::{SecretError, one_word, read_secret, secret_words};
+use krakend_settings::{SecretError, read_secret, split_secrets, strip_whitespace};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
@@ -103,7 +103,7 @@ impl FleetSetting<'_> {
     fn read(&self, environment: Environment<'_>, errors: &mut Vec<InputError>) -> FleetSecrets {
         let mut secrets = FleetSecrets::new();
         let value = Zeroizing::new(environment(self.variable).unwrap_or_default());
-        for word in secret_words(&value) {
+        for word in split_secrets(&value) {
             let (fleet, secret) = split_fleet(&word);
             errors.extend(self.add(&mut secrets, fleet, secret, self.variable).err());
         }
@@ -163,7 +163,7 @@ impl FleetSetting<'_> {
             source,
         })?;
         let origin = format!("{} {}", self.key, path.display());
-        let added = secret_words(&file.text).into_iter();
+        let added = split_secrets(&file.text).into_iter();
         let added: Vec<_> = added
             .map(|secret| self.add(secrets, fleet.clone(), &secret, &origin))
             .collect();
@@ -216,7 +216,7 @@ fn admin_token(
         }
         (None, None) => return Ok(None),
     };
-    let token = one_word(&text);
+    let token = strip_whitespace(&text);
     require_length(&token, &origin)?;
     Ok(Some(sha256(&token)))
 }
@@ -236,7 +236,7 @@ fn license(
         }
         (None, None) => return Ok(None),
     };
-    Ok(Some(one_word(&text).to_string()).filter(|it| !it.is_empty()))
+    Ok(Some(strip_whitespace(&text).to_string()).filter(|it| !it.is_empty()))
 }
 
 fn require_length(secret: &str, origin: &str) -> Result<(), InputError> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use krakend_domain::FleetName;
-use krakend_settings::Found;
+use krakend_settings::SettingsDiagnostics;
 
 use super::wrong;
 
@@ -18,7 +18,7 @@ pub struct FleetFile {
 pub(super) fn resolve(
     key: &'static str,
     given: Option<&[String]>,
-    found: &mut Found,
+    found: &mut SettingsDiagnostics,
 ) -> Vec<FleetFile> {
     let entries = given
         .unwrap_or_default()

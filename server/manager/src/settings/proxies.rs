@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use krakend_settings::list;
+use krakend_settings::parse_list;
 
 use super::SettingsError;
 
@@ -42,7 +42,7 @@ fn bits(address: IpAddr) -> (u128, u32) {
 
 /// Proxies whose word on where a request came from counts.
 pub(super) fn resolve(given: Option<&[String]>) -> Result<Vec<Network>, SettingsError> {
-    let given = list(given.unwrap_or_default()).into_iter();
+    let given = parse_list(given.unwrap_or_default()).into_iter();
     given
         .map(|text| {
             Network::parse(&text).ok_or(SettingsError::Value {

@@ -1,6 +1,10 @@
 use super::*;
 
-fn load(flags: Partial, env: &[(&str, &str)], file: &str) -> Result<Settings, WrongSettings> {
+fn load(
+    flags: Partial,
+    env: &[(&str, &str)],
+    file: &str,
+) -> Result<Settings, InvalidSettingsError> {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("cluster-manager.yml");
     std::fs::write(&path, file).expect("written");

@@ -1,6 +1,6 @@
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use krakend_domain::{Digest, FleetName, JoinRole};
-use krakend_proto::join::TokenText;
+use krakend_proto::join::JoinTokenPayload;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 use zeroize::Zeroizing;
@@ -31,7 +31,7 @@ impl JoinToken {
 
     /// The text for the bearer: id, secret, role, fleet, the authority's fingerprint that is pinned, and managers to ask.
     pub fn text(&self, role: JoinRole, fleet: &FleetName, managers: Vec<String>) -> String {
-        TokenText {
+        JoinTokenPayload {
             id: self.id,
             secret: URL_SAFE_NO_PAD.encode(self.secret.as_ref()),
             fleet: fleet.to_string(),

@@ -9,7 +9,7 @@ use std::{
 use anyhow::Context;
 use krakend_domain::{CertificateLifetime, SecretId, SecretRecord};
 use krakend_gossip::Gossip;
-use krakend_proto::tls::{Callers, LiveTls, TlsMaterial, TrustedTime};
+use krakend_proto::tls::{ClientAuthMode, ReloadableTls, TlsMaterial, TrustedTime};
 use krakend_raft::GroupHandle;
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -54,8 +54,8 @@ pub struct Trust {
     ring: watch::Sender<Arc<Ring>>,
     /// `None`: the secrets are from the environment, which does not change.
     file: Option<PathBuf>,
-    managers: LiveTls,
-    nodes: LiveTls,
+    managers: ReloadableTls,
+    nodes: ReloadableTls,
     pub life: CertificateLifetime,
     not_after_ms: Mutex<u64>,
     time: GroupTime,
@@ -78,8 +78,8 @@ impl Trust {
             TrustedTime::new(move || time.now_ms())
         };
         Ok(Self {
-            managers: LiveTls::new(&material, Callers::Certified, trusted())?,
-            nodes: LiveTls::new(&material, Callers::Anybody, trusted())?,
+            managers: ReloadableTls::new(&material, ClientAuthMode::Required, trusted())?,
+            nodes: ReloadableTls::new(&material, ClientAuthMode::Optional, trusted())?,
             ring: watch::Sender::new(Arc::new(ring)),
             file,
             life,
@@ -100,12 +100,12 @@ impl Trust {
     }
 
     /// TLS of the managers' port, both ways.
-    pub fn managers(&self) -> LiveTls {
+    pub fn managers(&self) -> ReloadableTls {
         self.managers.clone()
     }
 
     /// TLS of the nodes' port. A certificate is optional there, because enrolment has none yet; the service judges it.
-    pub fn nodes(&self) -> &LiveTls {
+    pub fn nodes(&self) -> &ReloadableTls {
         &self.nodes
     }
 
@@ -152,8 +152,8 @@ impl Trust {
             .map(|now_ms| now_ms + self.life.lifetime_ms);
         let end = end.unwrap_or(WITHOUT_END_MS);
         let set = material(&self.ring(), id, end).and_then(|material| {
-            self.managers.set(&material)?;
-            Ok(self.nodes.set(&material)?)
+            self.managers.reload(&material)?;
+            Ok(self.nodes.reload(&material)?)
         });
         match set {
             Ok(()) => {
@@ -313,7 +313,7 @@ pub fn missing_text(id: SecretId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use krakend_proto::tls::{CertificateDer, Judgement};
+    use krakend_proto::tls::{CertificateDer, CertificateVerdict};
     use rustls::pki_types::pem::PemObject;
 
     use super::*;
@@ -332,9 +332,13 @@ mod tests {
     }
 
     fn believes(ring: &Ring, chain: &[CertificateDer<'_>]) -> bool {
-        let live = LiveTls::new(&shown(ring), Callers::Certified, TrustedTime::unknown());
-        let judged = live.expect("usable").judge(chain);
-        matches!(judged, Judgement::Trusted { .. })
+        let live = ReloadableTls::new(
+            &shown(ring),
+            ClientAuthMode::Required,
+            TrustedTime::unknown(),
+        );
+        let judged = live.expect("usable").verify_client(chain);
+        matches!(judged, CertificateVerdict::Trusted { .. })
     }
 
     #[test]

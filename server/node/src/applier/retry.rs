@@ -60,7 +60,7 @@ impl Applier {
                 .to_string(),
             Err(refusal) => refusal.to_string(),
         };
-        Some(krakend_log::hidden(&error).into_owned())
+        Some(krakend_log::redact(&error).into_owned())
     }
 
     fn incomplete(&self) -> Option<Incomplete> {

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use krakend_bundle::files::{FileSource, WorkingDirectory};
 use krakend_gateway::{Report, Strictness, Summary, check_files, parse};
-use krakend_log::{hidden, tell};
+use krakend_log::{print_stderr, redact};
 
 use super::FAILED;
 use crate::listen::address_of;
@@ -101,23 +101,23 @@ fn fail_on(stage: &'static str, reasons: Vec<String>) -> Result<(), CheckError> 
 /// As `krakend check`: everything on standard error, 0 or 1.
 pub async fn check(arguments: &Arguments) -> ExitCode {
     let Some(path) = &arguments.config else {
-        tell!(
+        print_stderr!(
             "Please, provide the path to the configuration file with --config or see all the options with --help"
         );
         return ExitCode::from(FAILED);
     };
-    tell!("Parsing configuration file: {}", path.display());
+    print_stderr!("Parsing configuration file: {}", path.display());
     match judge(path, arguments).await {
         Ok(warnings) => {
             for warning in warnings {
-                tell!("{}", hidden(&warning));
+                print_stderr!("{}", redact(&warning));
             }
-            tell!("Syntax OK!");
+            print_stderr!("Syntax OK!");
             ExitCode::SUCCESS
         }
         Err(CheckError { stage, reason }) => {
-            let (path, reason) = (path.display(), hidden(&reason));
-            tell!("ERROR {stage} the configuration file:\t'{path}': {reason}");
+            let (path, reason) = (path.display(), redact(&reason));
+            print_stderr!("ERROR {stage} the configuration file:\t'{path}': {reason}");
             ExitCode::from(FAILED)
         }
     }
@@ -186,7 +186,7 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
     }
     if arguments.debug > 0 {
         let indent = arguments.indent.as_deref().unwrap_or("\t");
-        tell!("{}", hidden(&dump::dump(&config, arguments.debug, indent)));
+        print_stderr!("{}", redact(&dump::dump(&config, arguments.debug, indent)));
     }
     warnings.extend(findings(&|_| true));
     if arguments.test_gin_routes {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use krakend_log::tell;
+use krakend_log::print_stderr;
 use serde_json::Value;
 use tokio::io::AsyncBufReadExt;
 use tokio::signal::ctrl_c;
@@ -59,7 +59,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
             None => std::future::pending().await,
         }
     };
-    tell!(
+    print_stderr!(
         "{} % of this node's GET requests go to the embedded gateway, too; clients get KrakenD's answers. Press Ctrl-C to stop.",
         arguments.share
     );
@@ -73,7 +73,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
             _ = ctrl_c() => break,
         };
         let Some(line) = line else {
-            tell!(
+            print_stderr!(
                 "the node stopped the comparison: its configuration changed, or it is shutting down"
             );
             break;
@@ -99,7 +99,7 @@ fn add(rows: &mut BTreeMap<String, Row>, compared: Compared) {
             .differences
             .entry(difference)
             .or_insert_with_key(|difference| {
-                tell!("{endpoint}: {difference}");
+                print_stderr!("{endpoint}: {difference}");
                 0
             });
         *count += 1;

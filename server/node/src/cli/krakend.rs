@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use krakend_bundle::krakend::STAND_IN_MARKER;
 use krakend_gateway::GATEWAY_VERSION;
-use krakend_log::{console, tell};
+use krakend_log::{console, print_stderr};
 
 use super::{FAILED, check, run};
 
@@ -74,10 +74,10 @@ impl GatewayCommand {
         match self {
             Self::Run(arguments) => return run::run(arguments).await,
             Self::Check(arguments) => return check::check(&arguments).await,
-            Self::Audit(_) => tell!(
+            Self::Audit(_) => print_stderr!(
                 "`audit` is not supported: run it with KrakenD itself. `check --strict` finds mistakes, but gives no security advice"
             ),
-            Self::CheckPlugin(_) => tell!(
+            Self::CheckPlugin(_) => print_stderr!(
                 "`check-plugin` and `test-plugin` are not supported: the embedded gateway loads no Go plugins"
             ),
         }
@@ -93,17 +93,17 @@ pub fn is_link(program: &OsString) -> bool {
 
 /// KrakenD's three lines, on standard error. The second one tells a node that this is no real KrakenD.
 pub fn version() -> ExitCode {
-    tell!("KrakenD Version: {GATEWAY_VERSION}");
-    tell!(
+    print_stderr!("KrakenD Version: {GATEWAY_VERSION}");
+    print_stderr!(
         "Go Version: none ({STAND_IN_MARKER} {})",
         env!("CARGO_PKG_VERSION")
     );
-    tell!("Glibc Version: none");
+    print_stderr!("Glibc Version: none");
     ExitCode::SUCCESS
 }
 
 pub fn help() -> ExitCode {
-    match console::say(KrakendCli::command().render_help()) {
+    match console::print_line(KrakendCli::command().render_help()) {
         Ok(_) => ExitCode::SUCCESS,
         Err(error) => super::fail(&error.into()),
     }

@@ -14,11 +14,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use krakend_log::{console, tell};
+use krakend_log::{console, print_stderr};
 use krakend_settings::{variables, without_empty_variables};
 
 use crate::runtime::Overrides;
-use crate::settings::{Partial, Settings, WrongSettings};
+use crate::settings::{InvalidSettingsError, Partial, Settings};
 use crate::{control, join_token, log, node};
 use krakend::{GatewayCommand, KrakendCli, KrakendCommand};
 
@@ -112,7 +112,7 @@ struct Ask {
 }
 
 impl Ask {
-    fn address(&self) -> Result<SocketAddr, WrongSettings> {
+    fn address(&self) -> Result<SocketAddr, InvalidSettingsError> {
         if let Some(api) = self.api {
             return Ok(api);
         }
@@ -154,7 +154,7 @@ fn as_krakend(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCo
         Ok(Some(KrakendCommand::Gateway(command))) => tokio.block_on(command.run()),
         Ok(Some(KrakendCommand::Version)) => krakend::version(),
         Ok(None) => krakend::help(),
-        Err(error) => ExitCode::from(console::explain(&error, KRAKEND_USAGE)),
+        Err(error) => ExitCode::from(console::print_usage(&error, KRAKEND_USAGE)),
     }
 }
 
@@ -219,7 +219,7 @@ fn check_settings(flags: Partial, file: Option<PathBuf>) -> ExitCode {
         Err(reasons) => return refuse(&reasons),
     };
     for warning in &settings.warnings {
-        tell!("krakend-node: warning: {warning}");
+        print_stderr!("krakend-node: warning: {warning}");
     }
     let mut wrong = Vec::new();
     if let Some(path) = &settings.config
@@ -262,12 +262,12 @@ fn usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
         .get(1)
         .is_some_and(|name| krakend::COMMANDS.iter().any(|it| name == it));
     let wrong = if like_krakend { KRAKEND_USAGE } else { USAGE };
-    ExitCode::from(console::explain(error, wrong))
+    ExitCode::from(console::print_usage(error, wrong))
 }
 
 /// Prints what was asked for.
 fn answer(text: impl std::fmt::Display) -> ExitCode {
-    match console::say(text) {
+    match console::print_line(text) {
         Ok(_) => ExitCode::SUCCESS,
         Err(error) => fail(&error.into()),
     }
@@ -276,7 +276,7 @@ fn answer(text: impl std::fmt::Display) -> ExitCode {
 /// Each reason on a line of its own.
 fn refuse(reasons: &str) -> ExitCode {
     for reason in reasons.lines() {
-        tell!("krakend-node: {reason}");
+        print_stderr!("krakend-node: {reason}");
     }
     ExitCode::from(SETTINGS)
 }
@@ -291,6 +291,6 @@ fn fail(error: &anyhow::Error) -> ExitCode {
             false => format!("{told}: {cause}"),
         }
     });
-    tell!("krakend-node: {}", krakend_log::hidden(&text));
+    print_stderr!("krakend-node: {}", krakend_log::redact(&text));
     ExitCode::from(FAILED)
 }

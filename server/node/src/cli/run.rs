@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use krakend_gateway::{Strictness, parse};
-use krakend_log::{hidden, tell};
+use krakend_log::{print_stderr, redact};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{KRAKEND_USAGE, fail, load, refuse, run_node};
@@ -68,7 +68,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
     }
     let Some(path) = &arguments.config else {
         // KrakenD ends with 0 here.
-        tell!(
+        print_stderr!(
             "Please, provide the path to the configuration file with --config or see all the options with --help"
         );
         return ExitCode::SUCCESS;
@@ -112,7 +112,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
     match serve(&arguments, source, overrides).await {
         Ok(Ended::AsAsked) => ExitCode::SUCCESS,
         Ok(Ended::Refused(words)) => {
-            tell!("{}", hidden(&words));
+            print_stderr!("{}", redact(&words));
             ExitCode::from(KRAKEND_USAGE)
         }
         Err(error) => fail(&error),
@@ -256,10 +256,10 @@ impl Drop for WorkDir {
 }
 
 fn unreadable(path: &Path, reason: &str) -> ExitCode {
-    tell!(
+    print_stderr!(
         "ERROR parsing the configuration file:\t'{}': {}",
         path.display(),
-        hidden(reason)
+        redact(reason)
     );
     ExitCode::from(KRAKEND_USAGE)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use krakend_bundle::krakend::{RenderError, Template};
+use krakend_bundle::krakend::{RenderError, SelfContainedTemplate};
 use krakend_proto::node::question::Question as Asked;
 use krakend_proto::node::{Answer, Drain, FileState, LogLine, Question};
 use tokio::sync::{Semaphore, watch};
@@ -146,7 +146,7 @@ impl Desk {
                     (!asked.after.is_empty()).then(|| asked.after.parse().unwrap_or_default());
                 let part = krakend_log::read(after, (asked.lines as usize).min(MAX_LINES));
                 answer.lines = part.lines.into_iter().map(wire_line).collect();
-                answer.log_place = part.place.to_string();
+                answer.log_place = part.cursor.to_string();
                 answer.missed_lines = part.missed;
             }
             Some(Asked::ReadLogLevel(_)) => answer.level = krakend_log::level(),
@@ -163,7 +163,7 @@ impl Desk {
             },
             Some(Asked::Render(asked)) => match self.render(&asked.template).await {
                 Ok(text) => answer.document = text.into(),
-                Err(RenderError::Refused(why)) => answer.refusal = why,
+                Err(RenderError::Rejected(why)) => answer.refusal = why,
                 Err(RenderError::NotRun(why)) => answer.problem = why.to_string(),
             },
             // The session answers these: it has the manager to download from.
@@ -174,17 +174,17 @@ impl Desk {
                 );
             }
         }
-        answer.problem = krakend_log::hidden(&answer.problem).into_owned();
+        answer.problem = krakend_log::redact(&answer.problem).into_owned();
         answer
     }
 
     async fn render(&self, template: &[u8]) -> Result<String, RenderError> {
         let program = self.runtime.krakend_program();
         let program = program.ok_or_else(|| std::io::Error::other("it runs no KrakenD"))?;
-        let template =
-            serde_json::from_slice::<Template>(template).map_err(std::io::Error::other)?;
+        let template = serde_json::from_slice::<SelfContainedTemplate>(template)
+            .map_err(std::io::Error::other)?;
         match disk::aside(|| template.render(&program))? {
-            text if text.len() > MAX_DOCUMENT => Err(RenderError::Refused(format!(
+            text if text.len() > MAX_DOCUMENT => Err(RenderError::Rejected(format!(
                 "the result has over {MAX_DOCUMENT} bytes: install KrakenD where you publish"
             ))),
             text => Ok(text),
@@ -241,7 +241,7 @@ impl Desk {
     }
 }
 
-fn wire_line(line: krakend_log::Line) -> LogLine {
+fn wire_line(line: krakend_log::BufferedLogLine) -> LogLine {
     LogLine {
         time_ms: line.time_ms,
         level: line.level.into(),

@@ -99,7 +99,7 @@ impl Stored {
         if !signed {
             return Err(BadLease::Signature);
         }
-        let claims = LeaseClaims::read(&self.claims, &enrolled.node_id.to_string())?;
+        let claims = LeaseClaims::parse(&self.claims, &enrolled.node_id.to_string())?;
         #[cfg(feature = "planted-bugs")]
         let claims = LeaseClaims {
             duration_ms: crate::planted::believed_ms(claims.duration_ms),

@@ -60,7 +60,7 @@ impl LocalFile {
     /// Serves the file as it is at this moment. If that fails, the gateway keeps its configuration.
     pub(crate) async fn reload(&self, runtime: &dyn Runtime) {
         // Standard input can be read only once.
-        if krakend_settings::is_standard(&self.path) {
+        if krakend_settings::is_stdio(&self.path) {
             return crate::node::renew_certificates(runtime).await;
         }
         let file = self.path.display();

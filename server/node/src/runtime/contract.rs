@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use krakend_bundle::Spec;
+use krakend_bundle::TestSpec;
 use krakend_gateway::{EjectedHost, StatisticsSnapshot};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -167,7 +167,7 @@ pub trait Runtime: Send + Sync {
         &self,
         engine: EngineKind,
         document: &[u8],
-        specs: &[(String, Spec)],
+        specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError>;
 
     /// The backend hosts that the embedded gateway has ejected.

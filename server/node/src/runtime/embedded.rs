@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use krakend_bundle::Spec;
+use krakend_bundle::TestSpec;
 use krakend_gateway::{Engine, Server, ServiceConfig, Statistics, Strictness, parse};
 use sha2::{Digest, Sha256};
 
@@ -70,7 +70,7 @@ impl Embedded {
 
     pub(super) async fn try_specs(
         document: &[u8],
-        specs: &[(String, Spec)],
+        specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
         let trial = Self::trial(document)?;
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0));
@@ -127,6 +127,9 @@ fn refusal(error: krakend_gateway::ApplyError) -> ApplyError {
 mod tests {
     #[test]
     fn the_engine_writes_where_the_output_of_a_krakend_goes() {
-        assert_eq!(krakend_gateway::LOG_TARGET, krakend_log::FOREIGN);
+        assert_eq!(
+            krakend_gateway::LOG_TARGET,
+            krakend_log::GATEWAY_OUTPUT_TARGET
+        );
     }
 }

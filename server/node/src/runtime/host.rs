@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use krakend_bundle::Spec;
+use krakend_bundle::TestSpec;
 use krakend_gateway::{Handler as _, StatisticsSnapshot};
 use tokio::sync::{Mutex, OnceCell, mpsc};
 
@@ -179,7 +179,7 @@ impl Runtime for Host {
         &self,
         engine: EngineKind,
         document: &[u8],
-        specs: &[(String, Spec)],
+        specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
         let document = &self.options.overrides.apply(document);
         match self.reach(engine).await? {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{Request, header::HOST};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
-use krakend_bundle::{Answered, Spec};
+use krakend_bundle::{ActualResponse, TestSpec};
 use tokio::net::TcpStream;
 
 use super::Refusal;
@@ -19,7 +19,7 @@ const MAX_BODY_BYTES: usize = 16 << 20;
 const MAX_TOLD: usize = 5;
 
 /// One after the other, by name: a later one may need what an earlier one did.
-pub(super) async fn hold(specs: &[(String, Spec)], gateway: SocketAddr) -> Result<(), Refusal> {
+pub(super) async fn hold(specs: &[(String, TestSpec)], gateway: SocketAddr) -> Result<(), Refusal> {
     let mut failed = Vec::new();
     for (name, spec) in specs {
         let answer = tokio::time::timeout(WITHIN, send(spec, gateway)).await;
@@ -38,8 +38,8 @@ pub(super) async fn hold(specs: &[(String, Spec)], gateway: SocketAddr) -> Resul
     }
 }
 
-fn difference(spec: &Spec, answer: &Answered) -> Option<String> {
-    let hide = |text: &str| krakend_log::hidden(text).into_owned();
+fn difference(spec: &TestSpec, answer: &ActualResponse) -> Option<String> {
+    let hide = |text: &str| krakend_log::redact(text).into_owned();
     spec.difference(answer, &hide).or_else(|| {
         let schema = match jsonschema::options().build(spec.expected.schema.as_ref()?) {
             Ok(schema) => schema,
@@ -56,7 +56,7 @@ fn difference(spec: &Spec, answer: &Answered) -> Option<String> {
     })
 }
 
-async fn send(spec: &Spec, gateway: SocketAddr) -> anyhow::Result<Answered> {
+async fn send(spec: &TestSpec, gateway: SocketAddr) -> anyhow::Result<ActualResponse> {
     let (host, target) = spec.host_and_target();
     let method = match spec.request.method.trim() {
         "" => "GET".to_owned(),
@@ -81,7 +81,7 @@ async fn send(spec: &Spec, gateway: SocketAddr) -> anyhow::Result<Answered> {
     let (head, body) = sender.send_request(request).await?.into_parts();
     let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
     let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-    Ok(Answered {
+    Ok(ActualResponse {
         status: head.status.as_u16(),
         headers: (head.headers.iter())
             .map(|(name, value)| (name.to_string(), text(value)))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use krakend_log::hidden;
+use krakend_log::redact;
 use krakend_proto::digest_from;
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use krakend_proto::node::{Answer, CheckDocument, Prepare};
@@ -47,8 +47,8 @@ fn told(id: u64, outcome: Result<Option<String>, String>) -> Answer {
         ..Answer::default()
     };
     match outcome {
-        Ok(refusal) => answer.refusal = hidden(&refusal.unwrap_or_default()).into_owned(),
-        Err(problem) => answer.problem = hidden(&problem).into_owned(),
+        Ok(refusal) => answer.refusal = redact(&refusal.unwrap_or_default()).into_owned(),
+        Err(problem) => answer.problem = redact(&problem).into_owned(),
     }
     answer
 }

@@ -2,7 +2,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use krakend_bundle::Layout;
+use krakend_bundle::TemplateLayout;
 use krakend_domain::NodeCapability;
 use krakend_proto::node::manager_message::Message as In;
 use krakend_proto::node::node_message::Message as Out;
@@ -24,7 +24,7 @@ use crate::orders::Order;
 use crate::runtime::RuntimeKind;
 use crate::status::Connection as Shown;
 use crate::store::{Enrolled, GossipKeys};
-use crate::trust::{Connection, renew};
+use crate::trust::{ManagerConnection, renew};
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Managers send a heartbeat each second.
@@ -46,7 +46,7 @@ pub struct Exchange<'a> {
     pub membership: Option<&'a Membership>,
     pub route: &'a mut Route,
     pub address: &'a str,
-    pub connection: Connection,
+    pub connection: ManagerConnection,
 }
 
 impl Exchange<'_> {
@@ -155,7 +155,7 @@ impl Exchange<'_> {
             metrics.set_ip(self.connection.local_ip);
         }
         let mut overrides = follower.runtime.overrides().shown();
-        overrides.extend(Layout::is_enabled().then(|| ("FC_ENABLE".into(), "1".into())));
+        overrides.extend(TemplateLayout::is_enabled().then(|| ("FC_ENABLE".into(), "1".into())));
         let group = self.enrolled.group.clone();
         wire::Hello {
             lease_epoch: group.as_ref().map_or(0, |it| it.epoch),

@@ -19,7 +19,9 @@ use crate::settings::Settings;
 use crate::statistics::Spool;
 use crate::status::{Connection as Shown, StatusBoard};
 use crate::store::{ENROL_ANEW, Enrolled, Store};
-use crate::trust::{ConnectError, Connection, GroupTime, RenewError, connect, renew, session_tls};
+use crate::trust::{
+    ConnectError, GroupTime, ManagerConnection, RenewError, connect, renew, session_tls,
+};
 
 /// The words of the documents of 2017, letter for letter.
 const NO_SEAT: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
@@ -213,7 +215,7 @@ impl Follower {
         exchange.run().await
     }
 
-    async fn connect(&self, enrolled: &Enrolled, address: &str) -> Result<Connection, End> {
+    async fn connect(&self, enrolled: &Enrolled, address: &str) -> Result<ManagerConnection, End> {
         let lost = |reason: String| End::Lost(reason);
         let key = self.store.private_key(&enrolled.key_file);
         let key = key.map_err(|error| lost(error.to_string()))?;
@@ -308,7 +310,7 @@ impl Follower {
         if code == "no-seat" {
             if !again {
                 // Plainly as well: this line is looked for by its words.
-                krakend_log::tell!("{NO_SEAT}");
+                krakend_log::print_stderr!("{NO_SEAT}");
                 tracing::warn!("{NO_SEAT}");
                 tracing::info!("the gateway keeps serving; retrying the join automatically");
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use krakend_domain::is_label_key;
-use krakend_settings::{Found, SettingsError};
+use krakend_settings::{SettingsDiagnostics, SettingsError};
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 
 const MAX_LABELS: usize = 32;
@@ -52,7 +52,7 @@ impl<'de> Visitor<'de> for Written {
 }
 
 /// The labels in texts of `key=value,key=value`. Those that cannot hold are found.
-pub(super) fn read(texts: &[String], found: &mut Found) -> BTreeMap<String, String> {
+pub(super) fn read(texts: &[String], found: &mut SettingsDiagnostics) -> BTreeMap<String, String> {
     let mut wrong = |value: &str, reason: String| {
         let (key, value) = ("labels", value.to_owned());
         let error = SettingsError::Value { key, value, reason };

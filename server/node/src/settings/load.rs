@@ -3,7 +3,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use krakend_settings::{
-    Found, SettingsError, Sources, WrongSettings, host_and_port, list, one_word,
+    InvalidSettingsError, SettingsDiagnostics, SettingsError, SettingsSources, host_and_port,
+    parse_list, strip_whitespace,
 };
 use zeroize::Zeroizing;
 
@@ -11,7 +12,7 @@ use super::{GatewayChoice, Partial, Settings, labels, variables};
 use crate::log::LogFormat;
 use crate::runtime::LimitSettings;
 
-const SOURCES: Sources = Sources {
+const SOURCES: SettingsSources = SettingsSources {
     program: "krakend-node",
     prefix: "KRAKEND_NODE_",
     file: "/etc/krakend/service.yml",
@@ -34,8 +35,8 @@ impl Settings {
         flags: Partial,
         environment: impl IntoIterator<Item = (String, String)>,
         file: Option<&Path>,
-    ) -> Result<Self, WrongSettings> {
-        let mut found = Found::default();
+    ) -> Result<Self, InvalidSettingsError> {
+        let mut found = SettingsDiagnostics::default();
         let (tokens, environment): (Vec<_>, Vec<_>) =
             environment.into_iter().partition(|it| it.0 == JOIN_TOKEN);
         let (secrets, environment): (Vec<_>, Vec<_>) =
@@ -50,7 +51,7 @@ impl Settings {
         let mut settings = given.resolve(&mut found);
         settings.secrets_dir = settings.secrets_dir.take().or(credentials);
         let mut tokens = tokens.into_iter().map(|it| Zeroizing::new(it.1));
-        let token = tokens.next().map(|it| one_word(&it));
+        let token = tokens.next().map(|it| strip_whitespace(&it));
         settings.join_token = token.filter(|it| !it.is_empty());
         let mut secrets = secrets.into_iter().map(|it| Zeroizing::new(it.1));
         settings.join_secret = secrets.find(|it| !it.trim().is_empty());
@@ -102,12 +103,12 @@ impl Partial {
     }
 
     /// What cannot hold is found, and something stands in for it.
-    fn resolve(self, found: &mut Found) -> Settings {
+    fn resolve(self, found: &mut SettingsDiagnostics) -> Settings {
         let mut address = |key, given: &String| {
             let address = host_and_port(given, GOSSIP_PORT);
-            found.take(address.map_err(|reason| wrong(key, given, reason)))
+            found.value_or_default(address.map_err(|reason| wrong(key, given, reason)))
         };
-        let seeds = list(&self.seed.unwrap_or_default());
+        let seeds = parse_list(&self.seed.unwrap_or_default());
         let seeds = seeds.iter().map(|seed| address("seed", seed)).collect();
         let gossip_advertise = self.gossip_advertise.filter(|it| !it.trim().is_empty());
         let gossip_advertise = gossip_advertise.map(|it| address("gossip_advertise", &it));
@@ -118,7 +119,7 @@ impl Partial {
             found.errors.push(error);
         }
         let log_level = self.log_level.as_deref().unwrap_or("info");
-        let level = krakend_log::read_level(log_level);
+        let level = krakend_log::parse_level(log_level);
         let level = level.map_err(|error| wrong("log_level", log_level, error.advice()));
         let host = || gethostname::gethostname().to_string_lossy().into_owned();
         let path = |given: Option<PathBuf>, usual: &str| {
@@ -161,12 +162,12 @@ impl Partial {
                 max_buffer_bytes: self.max_buffer_bytes,
                 send_timeout_s: self.send_timeout_s,
             },
-            proxy_protocol_from: found.take(super::networks(
+            proxy_protocol_from: found.value_or_default(super::networks(
                 &self.proxy_protocol_from.unwrap_or_default(),
             )),
             retry_max: Duration::from_secs(self.retry_max_s.unwrap_or(5).max(1)),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
-            log_level: found.take(level),
+            log_level: found.value_or_default(level),
             warnings: Vec::new(),
         }
     }

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use crate::log::LogFormat;
 use crate::runtime::{LimitSettings, RuntimeChoice};
 
-pub use krakend_settings::{SettingsError, WrongSettings};
+pub use krakend_settings::{InvalidSettingsError, SettingsError};
 
 /// Which gateway to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize)]

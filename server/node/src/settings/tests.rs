@@ -1,8 +1,12 @@
 use krakend_settings::keys;
 
-use super::{Partial, Settings, WrongSettings};
+use super::{InvalidSettingsError, Partial, Settings};
 
-fn load(flags: Partial, env: &[(&str, &str)], file: &str) -> Result<Settings, WrongSettings> {
+fn load(
+    flags: Partial,
+    env: &[(&str, &str)],
+    file: &str,
+) -> Result<Settings, InvalidSettingsError> {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("service.yml");
     std::fs::write(&path, file).expect("written");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use krakend_settings::{Found, SettingsError};
+use krakend_settings::{SettingsDiagnostics, SettingsError};
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 
 /// A map, or one text of `NAME=value`: for `deserialize_with`. A value may hold commas.
@@ -37,7 +37,7 @@ impl<'de> Visitor<'de> for Written {
     }
 }
 
-pub(super) fn read(texts: &[String], found: &mut Found) -> BTreeMap<String, String> {
+pub(super) fn read(texts: &[String], found: &mut SettingsDiagnostics) -> BTreeMap<String, String> {
     let pairs = texts.iter().filter_map(|text| {
         let pair = text
             .split_once('=')

@@ -28,7 +28,7 @@ pub fn fill(sample: &mut StatisticsSample, counted: StatisticsSnapshot) {
 
 /// A name may have a secret of this node in it.
 fn told(name: &str) -> String {
-    krakend_log::hidden(name).into_owned()
+    krakend_log::redact(name).into_owned()
 }
 
 fn status(by_code: BTreeMap<u16, u64>, bytes_sent: u64) -> Vec<(u16, u64)> {

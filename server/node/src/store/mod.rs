@@ -11,7 +11,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use krakend_proto::private;
+use krakend_proto::private_files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -77,7 +77,7 @@ impl Store {
         disk::make_directory(directory)?;
         disk::make_directory(&directory.join("versions"))?;
         // A disk that takes no writes is no reason not to serve.
-        if let Err(error) = disk::aside(|| private::mend(directory, &OURS)) {
+        if let Err(error) = disk::aside(|| private_files::restrict_permissions(directory, &OURS)) {
             let directory = directory.display();
             tracing::warn!("other accounts may read what is in {directory}: {error}");
         }
@@ -85,7 +85,7 @@ impl Store {
         // Made only where it is missing: a node starts and serves also from a disk that takes no writes.
         let lock = OpenOptions::new().write(true).open(&path);
         let lock = lock
-            .or_else(|_| private::create_new(&path))
+            .or_else(|_| private_files::create_new(&path))
             .or_else(|_| File::open(&path))
             .map_err(DiskError::at(&path))?;
         match lock.try_lock() {

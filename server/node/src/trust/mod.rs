@@ -5,6 +5,8 @@ mod renew;
 mod time;
 
 pub use client::{TrustError, session_tls};
-pub use krakend_proto::join::{ConnectError, Connection, TlsError, connect, enrolment_tls};
+pub use krakend_proto::join::{
+    ConnectError, ManagerConnection, TlsSetupError, connect, enrolment_tls,
+};
 pub use renew::{RenewError, renew};
 pub use time::GroupTime;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use krakend_domain::{ClusterEvent, ClusterState, Command, ManagerSecrets, SecretId};
-use krakend_proto::{manager::manager_peer_server::ManagerPeerServer, tls::LiveTls};
+use krakend_proto::{manager::manager_peer_server::ManagerPeerServer, tls::ReloadableTls};
 use krakend_storage::{Durations, Identity};
 use tokio::{
     net::TcpListener,
@@ -36,7 +36,7 @@ impl GroupHandle {
     /// Opens the data directory and starts Raft. `clock` gives UTC in milliseconds.
     pub async fn open(
         config: GroupConfig,
-        tls: Option<LiveTls>,
+        tls: Option<ReloadableTls>,
         clock: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Result<Self, OpenError> {
         let inner = Inner::open(config, tls, Arc::new(clock)).await?;

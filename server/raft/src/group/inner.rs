@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use krakend_proto::tls::LiveTls;
+use krakend_proto::tls::ReloadableTls;
 use krakend_storage::{DataDirLock, Meter, SnapshotFiles};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use tokio::{runtime::Handle, sync::watch};
@@ -34,7 +34,7 @@ pub(crate) struct Inner {
     pub(super) log: LogStore,
     pub(super) behind: Arc<WriteBehind>,
     pub(super) peers: Peers,
-    pub(super) tls: Option<LiveTls>,
+    pub(super) tls: Option<ReloadableTls>,
     pub(super) timers: Timers,
     pub(super) leadership: watch::Sender<Leadership>,
     /// One step of forming at a time, ours or another manager's. Holds the peers that the settings name (`host:port`).

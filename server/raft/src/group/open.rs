@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use krakend_proto::tls::LiveTls;
+use krakend_proto::tls::ReloadableTls;
 use krakend_storage::{LogPosition, Meter, SyncFault};
 use tokio::sync::{Semaphore, watch};
 
@@ -103,7 +103,7 @@ impl GroupConfig {
 impl Inner {
     pub(super) async fn open(
         config: GroupConfig,
-        tls: Option<LiveTls>,
+        tls: Option<ReloadableTls>,
         clock: Clock,
     ) -> Result<Arc<Self>, OpenError> {
         config.timers.config(config.snapshots.keep_entries)?;

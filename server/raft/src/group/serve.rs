@@ -7,7 +7,7 @@ use std::{
 
 use krakend_proto::{
     manager::manager_peer_server::ManagerPeerServer,
-    tls::{Closing, accept},
+    tls::{CancellableStream, accept},
 };
 use tokio::{net::TcpListener, runtime::Handle};
 use tokio_stream::{StreamExt, wrappers::TcpListenerStream};
@@ -49,7 +49,7 @@ pub(super) async fn serve(
         let incoming = TcpListenerStream::new(listener).map(move |io| {
             // The server's own setting does not reach connections that are handed to it.
             let io = io.and_then(|io| io.set_nodelay(true).map(|()| io))?;
-            Ok::<_, std::io::Error>(Closing::new(io, stop.child_token()))
+            Ok::<_, std::io::Error>(CancellableStream::new(io, stop.child_token()))
         });
         let served = router.serve_with_incoming(incoming);
         return serving(on(inner.threads.clone(), served), until).await;

@@ -8,7 +8,7 @@ use std::{
 use hyper_util::rt::TokioIo;
 use krakend_proto::{
     join::SERVER_NAME,
-    tls::{self, LiveTls},
+    tls::{self, ReloadableTls},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -43,19 +43,19 @@ impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 /// Makes connections to other managers.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialer {
-    tls: Option<LiveTls>,
+    tls: Option<ReloadableTls>,
     said: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Dialer {
-    pub(crate) fn new(tls: Option<LiveTls>) -> Self {
+    pub(crate) fn new(tls: Option<ReloadableTls>) -> Self {
         Self {
             tls,
             said: Arc::default(),
         }
     }
 
-    pub(crate) fn tls(&self) -> Option<LiveTls> {
+    pub(crate) fn tls(&self) -> Option<ReloadableTls> {
         self.tls.clone()
     }
 

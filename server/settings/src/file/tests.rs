@@ -6,7 +6,7 @@ use super::*;
 
 #[derive(Debug, Default, PartialEq, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
-struct Few {
+struct TestSettings {
     #[arg(long)]
     name: Option<String>,
     #[arg(long)]
@@ -22,7 +22,7 @@ struct Few {
     open: Option<bool>,
 }
 
-const SOURCES: Sources = Sources {
+const SOURCES: SettingsSources = SettingsSources {
     program: "the-program",
     prefix: "FEW_",
     file: "/nonexistent/few.yml",
@@ -30,32 +30,32 @@ const SOURCES: Sources = Sources {
     secrets: &[("token", "token_file")],
 };
 
-fn read(bytes: &[u8]) -> (Few, String) {
+fn read(bytes: &[u8]) -> (TestSettings, String) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), bytes).expect("written");
-    let mut found = Found::default();
-    let settings = SOURCES.read_file(Some(file.path()), &mut found);
-    let told = crate::WrongSettings(found.errors).to_string();
+    let mut diagnostics = SettingsDiagnostics::default();
+    let settings = SOURCES.read_file(Some(file.path()), &mut diagnostics);
+    let errors = crate::InvalidSettingsError(diagnostics.errors).to_string();
     (
         settings,
-        told.replace(&file.path().display().to_string(), "FILE"),
+        errors.replace(&file.path().display().to_string(), "FILE"),
     )
 }
 
-fn clean(text: &str) -> Few {
-    let (settings, told) = read(text.as_bytes());
-    assert_eq!(told, "", "{text}");
+fn read_valid(text: &str) -> TestSettings {
+    let (settings, errors) = read(text.as_bytes());
+    assert_eq!(errors, "", "{text}");
     settings
 }
 
 #[test]
 fn a_file_is_read_as_the_clean_one_however_it_was_saved() {
     let text = "name: gateway 1\nseed:\n  - a:7000\n  - b:7000\nperiod_s: 10\nopen: true\n";
-    let expected = clean(text);
+    let expected = read_valid(text);
     assert_eq!(expected.name.as_deref(), Some("gateway 1"));
     assert_eq!(expected.seed.as_ref().map(Vec::len), Some(2));
     let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes);
-    for (how, bytes) in [
+    for (variant, bytes) in [
         ("with a mark", format!("\u{feff}{text}").into_bytes()),
         ("in UTF-16", [0xff, 0xfe].into_iter().chain(utf16).collect()),
         ("with CRLF", text.replace('\n', "\r\n").into_bytes()),
@@ -70,8 +70,12 @@ fn a_file_is_read_as_the_clean_one_however_it_was_saved() {
         ("with quotes", text.replace("10", "\"10\"").into_bytes()),
         ("with empty lines", text.replace('\n', "\n\n").into_bytes()),
     ] {
-        let (settings, told) = read(&bytes);
-        assert_eq!((settings, told.as_str()), (clean(text), ""), "{how}");
+        let (settings, errors) = read(&bytes);
+        assert_eq!(
+            (settings, errors.as_str()),
+            (read_valid(text), ""),
+            "{variant}"
+        );
     }
 }
 
@@ -84,9 +88,9 @@ fn what_is_empty_is_not_set_and_an_address_keeps_its_brackets() {
         "name: ''  # none\nseed:\n",
         "---\n",
     ] {
-        assert_eq!(clean(text), Few::default(), "{text:?}");
+        assert_eq!(read_valid(text), TestSettings::default(), "{text:?}");
     }
-    let seeds = |text: &str| clean(text).seed.expect("seeds");
+    let seeds = |text: &str| read_valid(text).seed.expect("seeds");
     assert_eq!(seeds("seed: [fd00::1]:7000"), ["[fd00::1]:7000"]);
     assert_eq!(
         seeds("seed: [[fd00::1]:7000, a:1]"),
@@ -97,57 +101,61 @@ fn what_is_empty_is_not_set_and_an_address_keeps_its_brackets() {
         seeds("seed: \"a:1, [fd00::1]:7000\""),
         ["a:1, [fd00::1]:7000"]
     );
-    let listen = clean("listen: [::1]:80").listen;
+    let listen = read_valid("listen: [::1]:80").listen;
     assert_eq!(listen, "[::1]:80".parse().ok());
-    let listen = clean("listen: localhost:80").listen;
+    let listen = read_valid("listen: localhost:80").listen;
     assert_eq!(listen, "127.0.0.1:80".parse().ok());
 }
 
 #[test]
-fn everything_that_is_wrong_is_told_at_once_each_with_its_line_and_the_rest_is_read() {
+fn all_errors_are_reported_with_their_lines_and_valid_settings_are_still_read() {
     let text =
         "nam: x\nperiod_s: soon\nseed: a:7000\ntoken: very-secret\nopen: maybe\nzzzz:\n  - 1\n";
-    let (settings, told) = read(text.as_bytes());
+    let (settings, errors) = read(text.as_bytes());
     assert_eq!(settings.seed, Some(vec!["a:7000".into()]));
-    let told: Vec<&str> = told.lines().collect();
-    for words in [
+    let errors: Vec<&str> = errors.lines().collect();
+    for fragments in [
         &["FILE", "`nam`", "line 1", "did you mean `name`?"][..],
         &["period_s", "line 2", "expected a whole number"],
         &["`token`", "line 4", "`token_file`"],
         &["open", "line 5", "true or false"],
         &["`zzzz`", "line 6", "`the-program --help` lists all"],
     ] {
-        let has_all = |line: &&&str| words.iter().all(|word| line.contains(word));
+        let has_all = |line: &&&str| fragments.iter().all(|fragment| line.contains(fragment));
         assert!(
-            told.iter().any(|line| has_all(&line)),
-            "{words:?}: {told:#?}"
+            errors.iter().any(|line| has_all(&line)),
+            "{fragments:?}: {errors:#?}"
         );
     }
-    assert_eq!(told.len(), 5, "{told:#?}");
-    assert!(!told.concat().contains("very-secret"));
+    assert_eq!(errors.len(), 5, "{errors:#?}");
+    assert!(!errors.concat().contains("very-secret"));
 }
 
 #[test]
-fn a_file_that_is_none_says_why() {
+fn an_unreadable_file_is_reported_with_the_reason() {
     let latin = b"name: caf\xe9";
-    for (bytes, says) in [
+    for (bytes, expected) in [
         (&b"seed"[..], "`key: value` lines"),
         (latin, "UTF-8"),
         (b"name: [a", "line"),
     ] {
-        let (_, told) = read(bytes);
-        assert!(told.contains(says), "{told}");
+        let (_, errors) = read(bytes);
+        assert!(errors.contains(expected), "{errors}");
     }
-    let mut found = Found::default();
-    let _: Few = SOURCES.read_file(None, &mut found);
-    assert!(found.errors.is_empty(), "the usual file may be missing");
-    let _: Few = SOURCES.read_file(Some(Path::new("/nonexistent/x.yml")), &mut found);
-    assert_eq!(found.errors.len(), 1);
+    let mut diagnostics = SettingsDiagnostics::default();
+    let _: TestSettings = SOURCES.read_file(None, &mut diagnostics);
+    assert!(
+        diagnostics.errors.is_empty(),
+        "the usual file may be missing"
+    );
+    let _: TestSettings =
+        SOURCES.read_file(Some(Path::new("/nonexistent/x.yml")), &mut diagnostics);
+    assert_eq!(diagnostics.errors.len(), 1);
 }
 
 #[test]
-fn variables_are_read_as_the_file_is_and_those_that_nobody_meant_do_nothing() {
-    let mut found = Found::default();
+fn variables_are_parsed_like_the_file_and_unrelated_ones_are_ignored() {
+    let mut diagnostics = SettingsDiagnostics::default();
     let variables = [
         ("FEW_NAME", "42"),
         ("FEW_PERIOD_S", " 10 "),
@@ -160,20 +168,23 @@ fn variables_are_read_as_the_file_is_and_those_that_nobody_meant_do_nothing() {
         ("OTHER", "x"),
     ];
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let read: Few = SOURCES.read_environment(variables, &mut found);
-    assert_eq!(read.name.as_deref(), Some("42"));
+    let settings: TestSettings = SOURCES.read_environment(variables, &mut diagnostics);
+    assert_eq!(settings.name.as_deref(), Some("42"));
     assert_eq!(
-        (read.period_s, read.open, read.listen),
+        (settings.period_s, settings.open, settings.listen),
         (Some(10), Some(true), None)
     );
-    assert_eq!(crate::list(&read.seed.expect("seeds")), ["a:1", "b:2"]);
-    assert!(found.errors.is_empty(), "{found:?}");
-    let [warning] = found.warnings.as_slice() else {
-        panic!("{found:?}");
+    assert_eq!(
+        crate::parse_list(&settings.seed.expect("seeds")),
+        ["a:1", "b:2"]
+    );
+    assert!(diagnostics.errors.is_empty(), "{diagnostics:?}");
+    let [warning] = diagnostics.warnings.as_slice() else {
+        panic!("{diagnostics:?}");
     };
     assert!(warning.contains("FEW_SEDE") && warning.contains("`seed`"));
-    let wrong = [("FEW_PERIOD_S".to_owned(), "soon".to_owned())];
-    let _: Few = SOURCES.read_environment(wrong, &mut found);
-    let told = found.errors[0].to_string();
-    assert!(told.contains("FEW_PERIOD_S") && told.ends_with("expected a whole number"));
+    let invalid = [("FEW_PERIOD_S".to_owned(), "soon".to_owned())];
+    let _: TestSettings = SOURCES.read_environment(invalid, &mut diagnostics);
+    let message = diagnostics.errors[0].to_string();
+    assert!(message.contains("FEW_PERIOD_S") && message.ends_with("expected a whole number"));
 }

@@ -12,7 +12,7 @@ pub(super) fn fixed(number: f64, precision: usize) -> String {
 /// `%e`.
 pub(super) fn scientific(number: f64, precision: usize) -> String {
     let exact = precision.min(MAX_EXACT_PRECISION);
-    let mut decimal = Decimal::new(number, Some(exact));
+    let mut decimal = DecimalDigits::new(number, Some(exact));
     decimal.digits += &"0".repeat(precision - exact);
     decimal.scientific()
 }
@@ -20,7 +20,7 @@ pub(super) fn scientific(number: f64, precision: usize) -> String {
 /// `%g`. Without a precision, it uses the fewest digits that identify the number.
 pub(super) fn general(number: f64, precision: Option<usize>) -> String {
     let precision = precision.map(|digits| digits.clamp(1, MAX_EXACT_PRECISION));
-    let mut decimal = Decimal::new(number, precision.map(|digits| digits - 1));
+    let mut decimal = DecimalDigits::new(number, precision.map(|digits| digits - 1));
     let significant = decimal.digits.trim_end_matches('0').len();
     decimal.digits.truncate(significant.max(1));
     if (-4..precision.unwrap_or(6) as i32).contains(&decimal.exponent) {
@@ -32,7 +32,7 @@ pub(super) fn general(number: f64, precision: Option<usize>) -> String {
 
 /// The format of `encoding/json`, which follows JavaScript.
 pub(super) fn json(number: f64) -> String {
-    let decimal = Decimal::new(number, None);
+    let decimal = DecimalDigits::new(number, None);
     if (-6..21).contains(&decimal.exponent) {
         decimal.positional()
     } else {
@@ -41,12 +41,12 @@ pub(super) fn json(number: f64) -> String {
 }
 
 /// The number `d.ddd × 10^exponent`.
-struct Decimal {
+struct DecimalDigits {
     digits: String,
     exponent: i32,
 }
 
-impl Decimal {
+impl DecimalDigits {
     fn new(number: f64, precision: Option<usize>) -> Self {
         let text = match precision {
             Some(precision) => format!("{number:.precision$e}"),

@@ -1,9 +1,9 @@
 //! Encodes values as Go's `encoding/json` does.
 
 use super::float;
-use crate::budget::{BoundedString, Budget};
+use crate::budget::{BoundedString, RenderBudget};
 use crate::error::{Result, execution_error};
-use crate::value::{List, Map, Value};
+use crate::value::{ListValue, MapValue, Value};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum JsonStyle {
@@ -15,8 +15,8 @@ pub(crate) enum JsonStyle {
 }
 
 /// Fails with an execution error only for NaN and infinity.
-pub(crate) fn to_json(value: &Value, style: JsonStyle, budget: &Budget) -> Result<Value> {
-    let mut encoder = Encoder {
+pub(crate) fn to_json(value: &Value, style: JsonStyle, budget: &RenderBudget) -> Result<Value> {
+    let mut encoder = JsonEncoder {
         output: BoundedString::default(),
         style,
         budget,
@@ -25,13 +25,13 @@ pub(crate) fn to_json(value: &Value, style: JsonStyle, budget: &Budget) -> Resul
     Ok(encoder.output.into())
 }
 
-struct Encoder<'a> {
+struct JsonEncoder<'a> {
     output: BoundedString,
     style: JsonStyle,
-    budget: &'a Budget,
+    budget: &'a RenderBudget,
 }
 
-impl Encoder<'_> {
+impl JsonEncoder<'_> {
     fn encode(&mut self, value: &Value, depth: usize) -> Result<()> {
         self.budget.descend(depth)?;
         match value {
@@ -48,7 +48,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn encode_list(&mut self, list: &List, depth: usize) -> Result<()> {
+    fn encode_list(&mut self, list: &ListValue, depth: usize) -> Result<()> {
         self.output.push('[')?;
         for (index, item) in list.items.iter().enumerate() {
             self.start_line(if index > 0 { "," } else { "" }, depth + 1)?;
@@ -60,7 +60,7 @@ impl Encoder<'_> {
         self.output.push(']')
     }
 
-    fn encode_map(&mut self, map: &Map, depth: usize) -> Result<()> {
+    fn encode_map(&mut self, map: &MapValue, depth: usize) -> Result<()> {
         let entries = map.entries.borrow();
         let colon = if self.style == JsonStyle::Pretty {
             ": "

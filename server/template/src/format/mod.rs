@@ -12,17 +12,17 @@ pub(crate) use json::{JsonStyle, to_json};
 pub(crate) use printf::printf;
 pub(crate) use quote::{is_printable, quote};
 
-use crate::budget::Budget;
+use crate::budget::RenderBudget;
 use crate::error::Result;
 use crate::value::Value;
-use printer::Printer;
+use printer::ValuePrinter;
 
 /// The text of `%v`. A string is returned as it is, without a copy.
-pub(crate) fn to_text(value: &Value, budget: &Budget) -> Result<Arc<str>> {
+pub(crate) fn to_text(value: &Value, budget: &RenderBudget) -> Result<Arc<str>> {
     if let Value::String(text) = value {
         return Ok(text.clone());
     }
-    let mut printer = Printer::new(budget);
+    let mut printer = ValuePrinter::new(budget);
     printer.print(value, 'v')?;
     Ok(printer.output.into_string().into())
 }

@@ -2,14 +2,14 @@
 
 use super::float;
 use super::quote::{is_printable, quote_with};
-use crate::ErrorKind;
-use crate::budget::{BoundedString, Budget};
+use crate::TemplateErrorKind;
+use crate::budget::{BoundedString, RenderBudget};
 use crate::error::{Result, execution_error};
-use crate::value::{List, Map, Value};
+use crate::value::{ListValue, MapValue, Value};
 
 /// The options between `%` and the verb.
 #[derive(Default)]
-pub(super) struct Flags {
+pub(super) struct FormatFlags {
     pub plus: bool,
     pub minus: bool,
     pub sharp: bool,
@@ -19,17 +19,17 @@ pub(super) struct Flags {
     pub precision: Option<usize>,
 }
 
-pub(super) struct Printer<'a> {
+pub(super) struct ValuePrinter<'a> {
     pub output: BoundedString,
-    pub flags: Flags,
-    budget: &'a Budget,
+    pub flags: FormatFlags,
+    budget: &'a RenderBudget,
 }
 
-impl<'a> Printer<'a> {
-    pub fn new(budget: &'a Budget) -> Self {
+impl<'a> ValuePrinter<'a> {
+    pub fn new(budget: &'a RenderBudget) -> Self {
         Self {
             output: BoundedString::default(),
-            flags: Flags::default(),
+            flags: FormatFlags::default(),
             budget,
         }
     }
@@ -57,7 +57,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn print_list(&mut self, list: &List, verb: char, depth: usize) -> Result<()> {
+    fn print_list(&mut self, list: &ListValue, verb: char, depth: usize) -> Result<()> {
         self.output.push('[')?;
         for (index, item) in list.items.iter().enumerate() {
             self.output.push_str(if index > 0 { " " } else { "" })?;
@@ -66,7 +66,7 @@ impl<'a> Printer<'a> {
         self.output.push(']')
     }
 
-    fn print_map(&mut self, map: &Map, verb: char, depth: usize) -> Result<()> {
+    fn print_map(&mut self, map: &MapValue, verb: char, depth: usize) -> Result<()> {
         self.output.push_str("map[")?;
         for (index, (key, value)) in map.entries.borrow().iter().enumerate() {
             self.output.push_str(if index > 0 { " " } else { "" })?;
@@ -248,6 +248,6 @@ fn match_case(mut digits: String, verb: char) -> String {
     digits
 }
 
-fn unsupported_error(feature: &str) -> ErrorKind {
+fn unsupported_error(feature: &str) -> TemplateErrorKind {
     execution_error(format!("{feature} is not supported; use another verb"))
 }

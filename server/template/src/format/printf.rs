@@ -1,17 +1,17 @@
 //! Interprets the format string of Go's `fmt.Sprintf`, including its in-band error reports.
 
-use super::printer::{Flags, Printer};
-use crate::ErrorKind;
-use crate::budget::Budget;
+use super::printer::{FormatFlags, ValuePrinter};
+use crate::TemplateErrorKind;
+use crate::budget::RenderBudget;
 use crate::error::Result;
 use crate::value::Value;
 
 /// The largest width or precision. Go has the same bound.
 const MAX_WIDTH: u64 = 1_000_000;
 
-pub(crate) fn printf(format: &str, arguments: &[Value], budget: &Budget) -> Result<Value> {
-    let mut interpreter = Interpreter {
-        printer: Printer::new(budget),
+pub(crate) fn printf(format: &str, arguments: &[Value], budget: &RenderBudget) -> Result<Value> {
+    let mut interpreter = PrintfInterpreter {
+        printer: ValuePrinter::new(budget),
         rest: format,
         arguments,
         next_argument: 0,
@@ -29,8 +29,8 @@ pub(crate) fn printf(format: &str, arguments: &[Value], budget: &Budget) -> Resu
     Ok(interpreter.printer.output.into())
 }
 
-struct Interpreter<'a> {
-    printer: Printer<'a>,
+struct PrintfInterpreter<'a> {
+    printer: ValuePrinter<'a>,
     /// The unread part of the format.
     rest: &'a str,
     arguments: &'a [Value],
@@ -41,7 +41,7 @@ struct Interpreter<'a> {
     has_bad_index: bool,
 }
 
-impl<'a> Interpreter<'a> {
+impl<'a> PrintfInterpreter<'a> {
     fn consume(&mut self, expected: char) -> bool {
         let rest = self.rest.strip_prefix(expected);
         self.rest = rest.unwrap_or(self.rest);
@@ -86,13 +86,13 @@ impl<'a> Interpreter<'a> {
         let rest = self.rest.trim_start_matches(['+', '-', '#', ' ', '0']);
         let flags = &self.rest[..self.rest.len() - rest.len()];
         self.rest = rest;
-        self.printer.flags = Flags {
+        self.printer.flags = FormatFlags {
             plus: flags.contains('+'),
             minus: flags.contains('-'),
             sharp: flags.contains('#'),
             space: flags.contains(' '),
             zero: flags.contains('0'),
-            ..Flags::default()
+            ..FormatFlags::default()
         };
     }
 
@@ -164,7 +164,7 @@ impl<'a> Interpreter<'a> {
         if self.is_reordered || unused.is_empty() {
             return Ok(());
         }
-        self.printer.flags = Flags::default();
+        self.printer.flags = FormatFlags::default();
         for (index, argument) in unused.iter().enumerate() {
             self.printer
                 .output
@@ -183,7 +183,7 @@ impl<'a> Interpreter<'a> {
 fn check_width(width: u64) -> Result<usize> {
     if width > MAX_WIDTH {
         let message = format!("a width or precision of `printf` exceeds the limit of {MAX_WIDTH}");
-        return Err(ErrorKind::Limit(message));
+        return Err(TemplateErrorKind::Limit(message));
     }
     Ok(width as usize)
 }

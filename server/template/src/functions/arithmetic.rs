@@ -1,85 +1,88 @@
 //! Sprig's integer and float arithmetic, and its sequences. Integers wrap on overflow, as in Go.
 
-use super::Parameter::{Any, Float, Int};
+use super::ParameterType::{Any, Float, Int};
 use super::conversion::{to_float, to_integer};
-use super::decimal::Decimal;
-use super::{Call, Function};
+use super::decimal::BigDecimal;
+use super::{FunctionCall, TemplateFunction};
 use crate::budget;
 use crate::error::{Result, execution_error};
 use crate::value::{ElementType, Value};
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::variadic("add", &[Any], |call| fold_integers(call, i64::wrapping_add)),
-    Function::new("add1", &[Any], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::variadic("add", &[Any], |call| fold_integers(call, i64::wrapping_add)),
+    TemplateFunction::new("add1", &[Any], |call| {
         Ok(Value::Int64(to_integer(call.value(0)).wrapping_add(1)))
     }),
-    Function::new("sub", &[Any, Any], |call| {
+    TemplateFunction::new("sub", &[Any, Any], |call| {
         fold_integers(call, i64::wrapping_sub)
     }),
-    Function::variadic("mul", &[Any, Any], |call| {
+    TemplateFunction::variadic("mul", &[Any, Any], |call| {
         fold_integers(call, i64::wrapping_mul)
     }),
-    Function::new("div", &[Any, Any], |call| divide(call, i64::wrapping_div)),
-    Function::new("mod", &[Any, Any], |call| divide(call, i64::wrapping_rem)),
-    Function::variadic("max biggest", &[Any, Any], |call| {
+    TemplateFunction::new("div", &[Any, Any], |call| divide(call, i64::wrapping_div)),
+    TemplateFunction::new("mod", &[Any, Any], |call| divide(call, i64::wrapping_rem)),
+    TemplateFunction::variadic("max biggest", &[Any, Any], |call| {
         fold_integers(call, i64::max)
     }),
-    Function::variadic("min", &[Any, Any], |call| fold_integers(call, i64::min)),
-    Function::variadic("addf", &[Any], |call| fold_decimals(call, Decimal::add)),
-    Function::new("add1f", &[Any], |call| {
-        let number = Decimal::from_float(to_float(call.value(0)))?;
-        Ok(number.add(Decimal::from_float(1.0)?)?.to_float().into())
+    TemplateFunction::variadic("min", &[Any, Any], |call| fold_integers(call, i64::min)),
+    TemplateFunction::variadic("addf", &[Any], |call| fold_decimals(call, BigDecimal::add)),
+    TemplateFunction::new("add1f", &[Any], |call| {
+        let number = BigDecimal::from_float(to_float(call.value(0)))?;
+        Ok(number.add(BigDecimal::from_float(1.0)?)?.to_float().into())
     }),
-    Function::variadic("subf", &[Any, Any], |call| {
-        fold_decimals(call, Decimal::subtract)
+    TemplateFunction::variadic("subf", &[Any, Any], |call| {
+        fold_decimals(call, BigDecimal::subtract)
     }),
-    Function::variadic("mulf", &[Any, Any], |call| {
-        fold_decimals(call, Decimal::multiply)
+    TemplateFunction::variadic("mulf", &[Any, Any], |call| {
+        fold_decimals(call, BigDecimal::multiply)
     }),
-    Function::variadic("divf", &[Any, Any], |call| {
-        fold_decimals(call, Decimal::divide)
+    TemplateFunction::variadic("divf", &[Any, Any], |call| {
+        fold_decimals(call, BigDecimal::divide)
     }),
-    Function::variadic("maxf", &[Any, Any], |call| {
+    TemplateFunction::variadic("maxf", &[Any, Any], |call| {
         Ok(largest(call.arguments.iter().map(to_float)).into())
     }),
-    Function::variadic("minf", &[Any, Any], |call| {
+    TemplateFunction::variadic("minf", &[Any, Any], |call| {
         let negated = call.arguments.iter().map(|value| -to_float(value));
         Ok((-largest(negated)).into())
     }),
-    Function::new("ceil", &[Any], |call| {
+    TemplateFunction::new("ceil", &[Any], |call| {
         Ok(to_float(call.value(0)).ceil().into())
     }),
-    Function::new("floor", &[Any], |call| {
+    TemplateFunction::new("floor", &[Any], |call| {
         Ok(to_float(call.value(0)).floor().into())
     }),
-    Function::variadic("round", &[Any, Int, Float], round),
-    Function::new("until", &[Int], |call| {
+    TemplateFunction::variadic("round", &[Any, Int, Float], round),
+    TemplateFunction::new("until", &[Int], |call| {
         integer_list(0, call.int(0), call.int(0).signum())
     }),
-    Function::new("untilStep", &[Int, Int, Int], |call| {
+    TemplateFunction::new("untilStep", &[Int, Int, Int], |call| {
         integer_list(call.int(0), call.int(1), call.int(2))
     }),
-    Function::variadic("seq", &[Int], seq),
+    TemplateFunction::variadic("seq", &[Int], seq),
 ];
 
-fn fold_integers(call: &Call, operation: fn(i64, i64) -> i64) -> Result<Value> {
+fn fold_integers(call: &FunctionCall, operation: fn(i64, i64) -> i64) -> Result<Value> {
     let numbers = call.arguments.iter().map(to_integer);
     Ok(Value::Int64(numbers.reduce(operation).unwrap_or(0)))
 }
 
-fn divide(call: &Call, operation: fn(i64, i64) -> i64) -> Result<Value> {
+fn divide(call: &FunctionCall, operation: fn(i64, i64) -> i64) -> Result<Value> {
     if to_integer(call.value(1)) == 0 {
         return Err(execution_error("division by zero"));
     }
     fold_integers(call, operation)
 }
 
-fn fold_decimals(call: &Call, operation: fn(Decimal, Decimal) -> Result<Decimal>) -> Result<Value> {
+fn fold_decimals(
+    call: &FunctionCall,
+    operation: fn(BigDecimal, BigDecimal) -> Result<BigDecimal>,
+) -> Result<Value> {
     let mut numbers = call.arguments.iter().map(to_float);
-    let mut result = Decimal::from_float(numbers.next().unwrap_or(0.0))?;
+    let mut result = BigDecimal::from_float(numbers.next().unwrap_or(0.0))?;
     for number in numbers {
         call.budget().check_time()?;
-        result = operation(result, Decimal::from_float(number)?)?;
+        result = operation(result, BigDecimal::from_float(number)?)?;
     }
     Ok(result.to_float().into())
 }
@@ -98,7 +101,7 @@ fn largest(numbers: impl Iterator<Item = f64>) -> f64 {
 }
 
 /// The fraction keeps its sign, so Sprig rounds every negative number down.
-fn round(call: &mut Call) -> Result<Value> {
+fn round(call: &mut FunctionCall) -> Result<Value> {
     let threshold = call.arguments.get(2).map_or(0.5, to_float);
     let scale = 10_f64.powi(call.int(1).clamp(-400, 400) as i32);
     let scaled = to_float(call.value(0)) * scale;
@@ -123,7 +126,7 @@ fn integer_list(start: i64, end: i64, step: i64) -> Result<Value> {
     Ok(Value::typed_list(ElementType::Int, items.collect()))
 }
 
-fn seq(call: &mut Call) -> Result<Value> {
+fn seq(call: &mut FunctionCall) -> Result<Value> {
     let (start, step, last) = match call.arguments.len() {
         1 => (1, None, call.int(0)),
         2 => (call.int(0), None, call.int(1)),

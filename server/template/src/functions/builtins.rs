@@ -1,50 +1,50 @@
 //! The functions of Go's `text/template`. Sprig replaces `slice`, which is in `lists`.
 
-use super::Parameter::{Any, Text};
-use super::{Call, Function};
-use crate::budget::{BoundedString, Budget};
+use super::ParameterType::{Any, Text};
+use super::{FunctionCall, TemplateFunction};
+use crate::budget::{BoundedString, RenderBudget};
 use crate::error::{Result, execution_error};
 use crate::value::{ElementType, Value};
-use crate::{ErrorKind, format};
+use crate::{TemplateErrorKind, format};
 
-pub(super) const FUNCTIONS: &[Function] = &[
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
     // The executor stops at a decisive operand. Without one, the result is the last argument.
-    Function::variadic("and or", &[Any, Any], |call| {
+    TemplateFunction::variadic("and or", &[Any, Any], |call| {
         Ok(call.value(call.arguments.len() - 1).clone())
     }),
-    Function::new("not", &[Any], |call| {
+    TemplateFunction::new("not", &[Any], |call| {
         Ok((!call.context.is_true(call.value(0))).into())
     }),
-    Function::variadic("eq", &[Any, Any, Any], |call| Ok(equals_any(call)?.into())),
-    Function::new("ne", &[Any, Any], |call| Ok((!equals_any(call)?).into())),
-    Function::new("lt", &[Any, Any], |call| Ok(is_less(call)?.into())),
-    Function::new("le", &[Any, Any], |call| Ok(is_at_most(call)?.into())),
-    Function::new("gt", &[Any, Any], |call| Ok((!is_at_most(call)?).into())),
-    Function::new("ge", &[Any, Any], |call| Ok((!is_less(call)?).into())),
-    Function::new("len", &[Any], len),
-    Function::variadic("index", &[Any, Any], |call| {
+    TemplateFunction::variadic("eq", &[Any, Any, Any], |call| Ok(equals_any(call)?.into())),
+    TemplateFunction::new("ne", &[Any, Any], |call| Ok((!equals_any(call)?).into())),
+    TemplateFunction::new("lt", &[Any, Any], |call| Ok(is_less(call)?.into())),
+    TemplateFunction::new("le", &[Any, Any], |call| Ok(is_at_most(call)?.into())),
+    TemplateFunction::new("gt", &[Any, Any], |call| Ok((!is_at_most(call)?).into())),
+    TemplateFunction::new("ge", &[Any, Any], |call| Ok((!is_less(call)?).into())),
+    TemplateFunction::new("len", &[Any], len),
+    TemplateFunction::variadic("index", &[Any, Any], |call| {
         let container = call.value(0).clone();
         if container.is_nil() {
             return Err(execution_error("cannot index a missing value"));
         }
         call.arguments[1..].iter().try_fold(container, index)
     }),
-    Function::variadic("call", &[Any, Any], |_| {
+    TemplateFunction::variadic("call", &[Any, Any], |_| {
         Err(execution_error("argument 1 is not a function"))
     }),
-    Function::variadic("print", &[Any], |call| {
+    TemplateFunction::variadic("print", &[Any], |call| {
         Ok(print(call.arguments, call.budget())?.into())
     }),
-    Function::variadic("println", &[Any], println),
-    Function::variadic("printf", &[Text, Any], |call| {
+    TemplateFunction::variadic("println", &[Any], println),
+    TemplateFunction::variadic("printf", &[Text, Any], |call| {
         format::printf(call.text(0), &call.arguments[1..], call.budget())
     }),
-    Function::variadic("html", &[Any], |call| escape(call, gotmpl::html_escape)),
-    Function::variadic("js", &[Any], |call| escape(call, js_escape)),
-    Function::variadic("urlquery", &[Any], |call| escape(call, gotmpl::url_encode)),
+    TemplateFunction::variadic("html", &[Any], |call| escape(call, gotmpl::html_escape)),
+    TemplateFunction::variadic("js", &[Any], |call| escape(call, js_escape)),
+    TemplateFunction::variadic("urlquery", &[Any], |call| escape(call, gotmpl::url_encode)),
 ];
 
-fn equals_any(call: &Call) -> Result<bool> {
+fn equals_any(call: &FunctionCall) -> Result<bool> {
     let resolve = |value: &Value| {
         let is_empty = call.context.is_empty_placeholder(value);
         if is_empty {
@@ -84,7 +84,7 @@ fn equals(left: &Value, right: &Value) -> Result<bool> {
     }
 }
 
-fn is_less(call: &Call) -> Result<bool> {
+fn is_less(call: &FunctionCall) -> Result<bool> {
     match (call.value(0), call.value(1)) {
         (Value::Float(left), Value::Float(right)) => Ok(left < right),
         (Value::String(left), Value::String(right)) => Ok(left < right),
@@ -95,11 +95,11 @@ fn is_less(call: &Call) -> Result<bool> {
     }
 }
 
-fn is_at_most(call: &Call) -> Result<bool> {
+fn is_at_most(call: &FunctionCall) -> Result<bool> {
     Ok(is_less(call)? || equals(call.value(0), call.value(1))?)
 }
 
-fn comparison_error(left: &Value, right: &Value) -> ErrorKind {
+fn comparison_error(left: &Value, right: &Value) -> TemplateErrorKind {
     let advice = match (left, right) {
         (Value::Float(_), other) | (other, Value::Float(_)) if other.as_integer().is_some() => {
             "; numbers from settings are floats, so convert them with `int` or write 1.0 for 1"
@@ -110,7 +110,7 @@ fn comparison_error(left: &Value, right: &Value) -> ErrorKind {
     execution_error(format!("cannot compare {left} with {right}{advice}"))
 }
 
-fn len(call: &mut Call) -> Result<Value> {
+fn len(call: &mut FunctionCall) -> Result<Value> {
     let length = match call.value(0) {
         Value::String(text) => text.len(),
         Value::List(list) => list.items.len(),
@@ -149,7 +149,7 @@ fn index(container: Value, key: &Value) -> Result<Value> {
 }
 
 /// Go's `fmt.Sprint`: a space separates two values if neither is a string.
-fn print(values: &[Value], budget: &Budget) -> Result<BoundedString> {
+fn print(values: &[Value], budget: &RenderBudget) -> Result<BoundedString> {
     let mut output = BoundedString::default();
     let mut follows_string = true;
     for value in values {
@@ -163,7 +163,7 @@ fn print(values: &[Value], budget: &Budget) -> Result<BoundedString> {
     Ok(output)
 }
 
-fn println(call: &mut Call) -> Result<Value> {
+fn println(call: &mut FunctionCall) -> Result<Value> {
     let mut output = BoundedString::default();
     for index in 0..call.arguments.len() {
         output.push_str(if index > 0 { " " } else { "" })?;
@@ -173,7 +173,7 @@ fn println(call: &mut Call) -> Result<Value> {
     Ok(output.into())
 }
 
-fn escape(call: &Call, escaper: fn(&str) -> String) -> Result<Value> {
+fn escape(call: &FunctionCall, escaper: fn(&str) -> String) -> Result<Value> {
     let printable = |value: &Value| {
         if value.is_nil() {
             "<no value>".into()

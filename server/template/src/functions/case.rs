@@ -4,31 +4,31 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::Function;
-use super::Parameter::Text;
+use super::ParameterType::Text;
+use super::TemplateFunction;
 use crate::budget;
 use crate::error::Result;
 use crate::value::Value;
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("upper", &[Text], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::new("upper", &[Text], |call| {
         map_chars(call.text(0), |_, c| to_upper(c))
     }),
-    Function::new("lower", &[Text], |call| {
+    TemplateFunction::new("lower", &[Text], |call| {
         map_chars(call.text(0), |_, c| to_lower(c))
     }),
-    Function::new("title", &[Text], |call| {
+    TemplateFunction::new("title", &[Text], |call| {
         map_chars(call.text(0), |previous, c| {
-            let is_sign =
+            let is_separator =
                 previous.is_ascii() && !previous.is_ascii_alphanumeric() && previous != '_';
-            if is_sign || previous.is_whitespace() {
+            if is_separator || previous.is_whitespace() {
                 to_upper(c)
             } else {
                 c
             }
         })
     }),
-    Function::new("untitle", &[Text], |call| {
+    TemplateFunction::new("untitle", &[Text], |call| {
         map_chars(call.text(0), |previous, c| {
             if previous.is_whitespace() {
                 to_lower(c)
@@ -37,7 +37,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             }
         })
     }),
-    Function::new("swapcase", &[Text], |call| {
+    TemplateFunction::new("swapcase", &[Text], |call| {
         map_chars(call.text(0), |_, c| {
             if c.is_uppercase() {
                 to_lower(c)
@@ -46,11 +46,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
             }
         })
     }),
-    Function::new("camelcase", &[Text], |call| {
+    TemplateFunction::new("camelcase", &[Text], |call| {
         Ok(to_pascal_case(call.text(0)).into())
     }),
-    Function::new("snakecase", &[Text], |call| to_delimited(call.text(0), '_')),
-    Function::new("kebabcase", &[Text], |call| to_delimited(call.text(0), '-')),
+    TemplateFunction::new("snakecase", &[Text], |call| to_delimited(call.text(0), '_')),
+    TemplateFunction::new("kebabcase", &[Text], |call| to_delimited(call.text(0), '-')),
 ];
 
 /// Go maps one character to one character, so `ß` has no upper case.
@@ -108,7 +108,7 @@ fn to_pascal_case(text: &str) -> String {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Class {
+enum CharClass {
     Connector,
     Punctuation,
     Upper,
@@ -118,44 +118,45 @@ enum Class {
     Other,
 }
 
-fn classify(c: char) -> Class {
+fn classify(c: char) -> CharClass {
     static PUNCTUATION: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"\pP").expect("the pattern is valid"));
     let is_chinese =
         matches!(c, '\u{3400}'..='\u{4d85}' | '\u{4e00}'..='\u{9fcc}' | '\u{20000}'..='\u{2b81d}');
     match c {
-        _ if is_connector(c) => Class::Connector,
-        _ if c.is_uppercase() => Class::Upper,
-        _ if c.is_numeric() => Class::Number,
-        _ if c.is_alphabetic() && !is_chinese => Class::Lower,
-        _ if PUNCTUATION.is_match(c.encode_utf8(&mut [0; 4])) => Class::Punctuation,
-        _ => Class::Other,
+        _ if is_connector(c) => CharClass::Connector,
+        _ if c.is_uppercase() => CharClass::Upper,
+        _ if c.is_numeric() => CharClass::Number,
+        _ if c.is_alphabetic() && !is_chinese => CharClass::Lower,
+        _ if PUNCTUATION.is_match(c.encode_utf8(&mut [0; 4])) => CharClass::Punctuation,
+        _ => CharClass::Other,
     }
 }
 
-struct Word<'a> {
+struct ClassifiedWord<'a> {
     /// The class of the first character.
-    class: Class,
+    class: CharClass,
     text: &'a str,
 }
 
-fn first_word(text: &str) -> Option<Word<'_>> {
+fn first_word(text: &str) -> Option<ClassifiedWord<'_>> {
     let mut chars = text.chars();
     let first = chars.next()?;
     let class = classify(first);
-    let is_capitalized = class == Class::Upper && chars.next().map(classify) == Some(Class::Lower);
+    let is_capitalized =
+        class == CharClass::Upper && chars.next().map(classify) == Some(CharClass::Lower);
     let continues = |c: char| match class {
-        Class::Upper if is_capitalized => classify(c) == Class::Lower,
-        Class::Punctuation => classify(c) == class || matches!(c, '-' | '_'),
+        CharClass::Upper if is_capitalized => classify(c) == CharClass::Lower,
+        CharClass::Punctuation => classify(c) == class || matches!(c, '-' | '_'),
         _ => classify(c) == class,
     };
     let rest = text[first.len_utf8()..].trim_start_matches(continues);
     let mut word = &text[..text.len() - rest.len()];
-    if class == Class::Upper && rest.starts_with(|c| classify(c) == Class::Lower) {
+    if class == CharClass::Upper && rest.starts_with(|c| classify(c) == CharClass::Lower) {
         // In `HTTPServer`, the last capital starts the next word.
         word = word.strip_suffix(|_| true).unwrap_or(word);
     }
-    Some(Word { class, text: word })
+    Some(ClassifiedWord { class, text: word })
 }
 
 /// Lower-case words joined by `delimiter`. A number joins the word before it (`http2`), unless
@@ -166,28 +167,28 @@ fn to_delimited(text: &str, delimiter: char) -> Result<Value> {
         first_word(rest).inspect(|word| rest = &rest[word.text.len()..])
     }))?;
     let mut output = String::new();
-    let mut previous = Class::Connector;
+    let mut previous = CharClass::Connector;
     let mut is_in_number_word = false;
     for (index, word) in words.iter().enumerate() {
         let precedes_lower = words
             .get(index + 1)
-            .is_some_and(|next| next.class == Class::Lower);
-        let follows_separator = matches!(previous, Class::Connector | Class::Punctuation);
+            .is_some_and(|next| next.class == CharClass::Lower);
+        let follows_separator = matches!(previous, CharClass::Connector | CharClass::Punctuation);
         let is_new_word = match word.class {
-            Class::Connector | Class::Punctuation => false,
-            Class::Lower | Class::Number if is_in_number_word => false,
-            Class::Number => precedes_lower,
-            Class::Lower | Class::Upper | Class::Other => true,
+            CharClass::Connector | CharClass::Punctuation => false,
+            CharClass::Lower | CharClass::Number if is_in_number_word => false,
+            CharClass::Number => precedes_lower,
+            CharClass::Lower | CharClass::Upper | CharClass::Other => true,
         };
         if is_new_word && !follows_separator {
             output.push(delimiter);
         }
         is_in_number_word =
-            word.class == Class::Number || is_in_number_word && word.class == Class::Lower;
+            word.class == CharClass::Number || is_in_number_word && word.class == CharClass::Lower;
         previous = word.class;
         output.extend(word.text.chars().map(|c| match word.class {
-            Class::Connector => delimiter,
-            Class::Upper => to_lower(c),
+            CharClass::Connector => delimiter,
+            CharClass::Upper => to_lower(c),
             _ => c,
         }));
     }

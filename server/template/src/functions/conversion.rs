@@ -1,41 +1,41 @@
 //! Sprig's conversions and type tests. A value that cannot be converted to a number gives zero.
 
-use super::Function;
-use super::Parameter::{Any, Text};
+use super::ParameterType::{Any, Text};
+use super::TemplateFunction;
 use crate::value::Value;
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("atoi", &[Text], |call| Ok(Value::Int(atoi(call.text(0))))),
-    Function::new("int", &[Any], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::new("atoi", &[Text], |call| Ok(Value::Int(atoi(call.text(0))))),
+    TemplateFunction::new("int", &[Any], |call| {
         Ok(Value::Int(to_integer(call.value(0))))
     }),
-    Function::new("int64", &[Any], |call| {
+    TemplateFunction::new("int64", &[Any], |call| {
         Ok(Value::Int64(to_integer(call.value(0))))
     }),
-    Function::new("float64", &[Any], |call| Ok(to_float(call.value(0)).into())),
-    Function::new("toDecimal", &[Any], |call| {
+    TemplateFunction::new("float64", &[Any], |call| Ok(to_float(call.value(0)).into())),
+    TemplateFunction::new("toDecimal", &[Any], |call| {
         Ok(Value::Int64(
             i64::from_str_radix(&call.printed(0)?, 8).unwrap_or(0),
         ))
     }),
-    Function::new("toString", &[Any], |call| {
+    TemplateFunction::new("toString", &[Any], |call| {
         Ok(Value::String(call.printed(0)?))
     }),
-    Function::new("typeOf", &[Any], |call| {
+    TemplateFunction::new("typeOf", &[Any], |call| {
         Ok(call.value(0).type_name().into())
     })
     .without_derived_secrets(),
-    Function::new("kindOf", &[Any], |call| {
+    TemplateFunction::new("kindOf", &[Any], |call| {
         Ok(call.value(0).kind_name().into())
     })
     .without_derived_secrets(),
-    Function::new("typeIs typeIsLike", &[Text, Any], |call| {
+    TemplateFunction::new("typeIs typeIsLike", &[Text, Any], |call| {
         Ok((call.text(0) == call.value(1).type_name()).into())
     }),
-    Function::new("kindIs", &[Text, Any], |call| {
+    TemplateFunction::new("kindIs", &[Text, Any], |call| {
         Ok((call.text(0) == call.value(1).kind_name()).into())
     }),
-    Function::new("deepEqual", &[Any, Any], |call| {
+    TemplateFunction::new("deepEqual", &[Any, Any], |call| {
         Ok(call
             .value(0)
             .deep_equal(call.value(1), call.budget(), 0)?
@@ -95,9 +95,9 @@ fn parse_integer(text: &str) -> Option<i64> {
 fn parse_float(text: &str) -> Option<f64> {
     let is_digit = |c: char| c.is_ascii_digit();
     let mut underscores = text.match_indices('_');
-    if !underscores
-        .all(|(at, _)| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit))
-    {
+    if !underscores.all(|(index, _)| {
+        text[..index].ends_with(is_digit) && text[index + 1..].starts_with(is_digit)
+    }) {
         return None;
     }
     let number: f64 = text.replace('_', "").parse().ok()?;

@@ -8,12 +8,12 @@ use crate::error::{Result, execution_error};
 const QUOTIENT_PLACES: i64 = 16;
 
 /// The number `coefficient × 10^exponent`.
-pub(super) struct Decimal {
+pub(super) struct BigDecimal {
     coefficient: BigInt,
     exponent: i64,
 }
 
-impl Decimal {
+impl BigDecimal {
     /// Takes the shortest decimal that identifies the float.
     pub fn from_float(number: f64) -> Result<Self> {
         let parse = |text: String| {

@@ -3,54 +3,54 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use super::Parameter::{Any, Dictionary, Text};
+use super::ParameterType::{Any, Dictionary, Text};
 use super::lists::string_list;
-use super::{Call, Function};
-use crate::budget::{self, Budget};
-use crate::context::Context;
+use super::{FunctionCall, TemplateFunction};
+use crate::budget::{self, RenderBudget};
+use crate::context::RenderContext;
 use crate::error::{Result, execution_error};
-use crate::value::{ElementType, Entries, Map, Value};
+use crate::value::{ElementType, MapEntries, MapValue, Value};
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::variadic("dict", &[Any], dict),
-    Function::new("get", &[Dictionary, Text], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::variadic("dict", &[Any], dict),
+    TemplateFunction::new("get", &[Dictionary, Text], |call| {
         Ok(call.map(0)?.get(call.text(1)).unwrap_or_else(|| "".into()))
     }),
-    Function::new("hasKey", &[Dictionary, Text], |call| {
+    TemplateFunction::new("hasKey", &[Dictionary, Text], |call| {
         Ok(call.map(0)?.get(call.text(1)).is_some().into())
     }),
-    Function::new("set", &[Dictionary, Text, Any], |call| {
+    TemplateFunction::new("set", &[Dictionary, Text, Any], |call| {
         let (map, key) = (call.map(0)?, call.printed(1)?);
         call.context.insert(map, key, call.value(2).clone())?;
         Ok(call.value(0).clone())
     }),
-    Function::new("unset", &[Dictionary, Text], |call| {
+    TemplateFunction::new("unset", &[Dictionary, Text], |call| {
         call.map(0)?.entries.borrow_mut().remove(call.text(1));
         Ok(call.value(0).clone())
     }),
-    Function::variadic("pluck", &[Text, Dictionary], pluck),
-    Function::variadic("keys", &[Dictionary], keys),
-    Function::new("values", &[Dictionary], |call| {
+    TemplateFunction::variadic("pluck", &[Text, Dictionary], pluck),
+    TemplateFunction::variadic("keys", &[Dictionary], keys),
+    TemplateFunction::new("values", &[Dictionary], |call| {
         Ok(Value::list(
             call.map(0)?.entries.borrow().values().cloned().collect(),
         ))
     }),
-    Function::variadic("pick", &[Dictionary, Text], |call| {
+    TemplateFunction::variadic("pick", &[Dictionary, Text], |call| {
         filter(call, |is_listed| is_listed)
     }),
-    Function::variadic("omit", &[Dictionary, Text], |call| {
+    TemplateFunction::variadic("omit", &[Dictionary, Text], |call| {
         filter(call, |is_listed| !is_listed)
     }),
-    Function::variadic("dig", &[Any, Any, Any, Any], dig),
-    Function::variadic("merge mustMerge", &[Dictionary, Dictionary], |call| {
-        merge(call, Precedence::Target)
+    TemplateFunction::variadic("dig", &[Any, Any, Any, Any], dig),
+    TemplateFunction::variadic("merge mustMerge", &[Dictionary, Dictionary], |call| {
+        merge(call, MergePrecedence::Target)
     }),
-    Function::variadic(
+    TemplateFunction::variadic(
         "mergeOverwrite mustMergeOverwrite",
         &[Dictionary, Dictionary],
-        |call| merge(call, Precedence::Source),
+        |call| merge(call, MergePrecedence::Source),
     ),
-    Function::new("deepCopy mustDeepCopy", &[Any], |call| {
+    TemplateFunction::new("deepCopy mustDeepCopy", &[Any], |call| {
         if call.value(0).is_nil() {
             return Err(execution_error("cannot copy a missing value"));
         }
@@ -62,8 +62,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// memory before the result is complete.
 const COPIED_CONTAINER_BYTES: usize = 500;
 
-fn dict(call: &mut Call) -> Result<Value> {
-    let mut entries = Entries::new();
+fn dict(call: &mut FunctionCall) -> Result<Value> {
+    let mut entries = MapEntries::new();
     for index in (0..call.arguments.len()).step_by(2) {
         let key = call.printed(index)?;
         call.budget().allocate(key.len())?;
@@ -73,7 +73,7 @@ fn dict(call: &mut Call) -> Result<Value> {
     Ok(Value::map(entries))
 }
 
-fn pluck(call: &mut Call) -> Result<Value> {
+fn pluck(call: &mut FunctionCall) -> Result<Value> {
     let mut items = Vec::new();
     for index in 1..call.arguments.len() {
         items.extend(call.map(index)?.get(call.text(0)));
@@ -82,7 +82,7 @@ fn pluck(call: &mut Call) -> Result<Value> {
 }
 
 /// The keys of each dictionary in sorted order. Go's order is random.
-fn keys(call: &mut Call) -> Result<Value> {
+fn keys(call: &mut FunctionCall) -> Result<Value> {
     let mut keys = Vec::new();
     for index in 0..call.arguments.len() {
         keys.extend(call.map(index)?.entries.borrow().keys().cloned());
@@ -91,7 +91,7 @@ fn keys(call: &mut Call) -> Result<Value> {
     Ok(string_list(keys))
 }
 
-fn filter(call: &Call, retain: fn(is_listed: bool) -> bool) -> Result<Value> {
+fn filter(call: &FunctionCall, retain: fn(is_listed: bool) -> bool) -> Result<Value> {
     let listed: HashSet<_> = (1..call.arguments.len())
         .map(|index| call.text(index))
         .collect();
@@ -101,7 +101,7 @@ fn filter(call: &Call, retain: fn(is_listed: bool) -> bool) -> Result<Value> {
 }
 
 /// `dig KEY… DEFAULT DICTIONARY`
-fn dig(call: &mut Call) -> Result<Value> {
+fn dig(call: &mut FunctionCall) -> Result<Value> {
     let key_count = call.arguments.len() - 2;
     if !call.arguments[..key_count]
         .iter()
@@ -131,20 +131,20 @@ fn dig(call: &mut Call) -> Result<Value> {
 
 /// The side whose value stays when both dictionaries have a key.
 #[derive(Clone, Copy, PartialEq)]
-enum Precedence {
+enum MergePrecedence {
     /// The target's, unless that value is empty.
     Target,
     Source,
 }
 
-fn merge(call: &mut Call, precedence: Precedence) -> Result<Value> {
+fn merge(call: &mut FunctionCall, precedence: MergePrecedence) -> Result<Value> {
     let mut target = call.map(0)?.clone();
     for index in 1..call.arguments.len() {
         let source = call.map(index)?;
         if target.is_nil && !source.is_nil {
-            target = Rc::new(Map::new(ElementType::Any, Entries::new()));
+            target = Rc::new(MapValue::new(ElementType::Any, MapEntries::new()));
         }
-        let mut merger = Merger {
+        let mut merger = DictionaryMerger {
             context: call.context,
             precedence,
         };
@@ -153,13 +153,13 @@ fn merge(call: &mut Call, precedence: Precedence) -> Result<Value> {
     Ok(Value::Map(target))
 }
 
-struct Merger<'c, 'a> {
-    context: &'c mut Context<'a>,
-    precedence: Precedence,
+struct DictionaryMerger<'c, 'a> {
+    context: &'c mut RenderContext<'a>,
+    precedence: MergePrecedence,
 }
 
-impl Merger<'_, '_> {
-    fn merge(&mut self, target: &Rc<Map>, source: &Map, depth: usize) -> Result<()> {
+impl DictionaryMerger<'_, '_> {
+    fn merge(&mut self, target: &Rc<MapValue>, source: &MapValue, depth: usize) -> Result<()> {
         let depth = self.context.budget.descend(depth)?;
         // The source may be the target or a part of it, so the loop runs over a copy.
         let entries = source.entries.borrow().clone();
@@ -177,7 +177,7 @@ impl Merger<'_, '_> {
                 }
             }
             let fills_gap = !incoming.is_nil() && !self.context.is_true(&existing);
-            if fills_gap || self.precedence == Precedence::Source {
+            if fills_gap || self.precedence == MergePrecedence::Source {
                 self.context.insert(target, key, incoming)?;
             }
         }
@@ -185,7 +185,7 @@ impl Merger<'_, '_> {
     }
 }
 
-fn deep_copy(value: &Value, budget: &Budget, depth: usize) -> Result<Value> {
+fn deep_copy(value: &Value, budget: &RenderBudget, depth: usize) -> Result<Value> {
     let depth = budget.descend(depth)?;
     budget.allocate(size_of::<Value>())?;
     match value {
@@ -199,7 +199,7 @@ fn deep_copy(value: &Value, budget: &Budget, depth: usize) -> Result<Value> {
         }
         Value::Map(map) if !map.is_nil => {
             budget.allocate(COPIED_CONTAINER_BYTES)?;
-            let mut entries = Entries::new();
+            let mut entries = MapEntries::new();
             for (key, value) in map.entries.borrow().iter() {
                 entries.insert(key.clone(), deep_copy(value, budget, depth)?);
             }

@@ -5,49 +5,49 @@ use std::sync::LazyLock;
 use data_encoding::{BASE32, BASE64, Encoding, HEXLOWER};
 use sha2::{Digest, Sha256, Sha512};
 
-use super::Parameter::{Any, Text};
+use super::ParameterType::{Any, Text};
 use super::text::utf8_text;
-use super::{Call, Function};
+use super::{FunctionCall, TemplateFunction};
 use crate::error::{Result, execution_error};
 use crate::format::{JsonStyle, to_json};
 use crate::value::Value;
-use crate::{ErrorKind, budget};
+use crate::{TemplateErrorKind, budget};
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("marshal toJson", &[Any], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::new("marshal toJson", &[Any], |call| {
         or_fallback(encode_json(call, JsonStyle::Compact), "".into())
     }),
-    Function::new("mustToJson", &[Any], |call| {
+    TemplateFunction::new("mustToJson", &[Any], |call| {
         encode_json(call, JsonStyle::Compact)
     }),
-    Function::new("toPrettyJson", &[Any], |call| {
+    TemplateFunction::new("toPrettyJson", &[Any], |call| {
         or_fallback(encode_json(call, JsonStyle::Pretty), "".into())
     }),
-    Function::new("mustToPrettyJson", &[Any], |call| {
+    TemplateFunction::new("mustToPrettyJson", &[Any], |call| {
         encode_json(call, JsonStyle::Pretty)
     }),
-    Function::new("toRawJson mustToRawJson", &[Any], |call| {
+    TemplateFunction::new("toRawJson mustToRawJson", &[Any], |call| {
         encode_json(call, JsonStyle::Raw)
     }),
-    Function::new("fromJson", &[Text], |call| {
+    TemplateFunction::new("fromJson", &[Text], |call| {
         or_fallback(decode_json(call), Value::Nil)
     }),
-    Function::new("mustFromJson", &[Text], |call| decode_json(call)),
-    Function::new("b64enc", &[Text], |call| {
+    TemplateFunction::new("mustFromJson", &[Text], |call| decode_json(call)),
+    TemplateFunction::new("b64enc", &[Text], |call| {
         Ok(BASE64.encode(call.text(0).as_bytes()).into())
     }),
-    Function::new("b32enc", &[Text], |call| {
+    TemplateFunction::new("b32enc", &[Text], |call| {
         Ok(BASE32.encode(call.text(0).as_bytes()).into())
     }),
-    Function::new("b64dec", &[Text], decode_base64),
-    Function::new("b32dec", &[Text], decode_base32),
-    Function::new("sha256sum", &[Text], |call| {
+    TemplateFunction::new("b64dec", &[Text], decode_base64),
+    TemplateFunction::new("b32dec", &[Text], decode_base32),
+    TemplateFunction::new("sha256sum", &[Text], |call| {
         Ok(HEXLOWER.encode(&Sha256::digest(call.text(0))).into())
     }),
-    Function::new("sha512sum", &[Text], |call| {
+    TemplateFunction::new("sha512sum", &[Text], |call| {
         Ok(HEXLOWER.encode(&Sha512::digest(call.text(0))).into())
     }),
-    Function::new("adler32sum", &[Text], |call| {
+    TemplateFunction::new("adler32sum", &[Text], |call| {
         Ok(adler32(call.text(0)).to_string().into())
     }),
 ];
@@ -68,7 +68,7 @@ fn lenient(encoding: &Encoding) -> Encoding {
 
 // For invalid input, Sprig returns Go's error message as if it were the decoded text.
 
-fn decode_base64(call: &mut Call) -> Result<Value> {
+fn decode_base64(call: &mut FunctionCall) -> Result<Value> {
     let text = call.text(0);
     match decode(text, &LENIENT_BASE64) {
         Some(bytes) => utf8_text(&bytes),
@@ -80,7 +80,7 @@ fn decode_base64(call: &mut Call) -> Result<Value> {
     }
 }
 
-fn decode_base32(call: &mut Call) -> Result<Value> {
+fn decode_base32(call: &mut FunctionCall) -> Result<Value> {
     let text = call.text(0).replace(LINE_BREAKS, "");
     // Go ignores anything after the padded block, if it ends within 8 bytes of the first `=`.
     let padding_start = text.find('=').filter(|start| text.len() - start <= 8);
@@ -145,16 +145,16 @@ fn base32_error_offset(text: &str) -> usize {
 /// Ignores an execution error, as the forms without `must` do. A limit still ends the rendering.
 fn or_fallback(result: Result<Value>, fallback: Value) -> Result<Value> {
     match result {
-        Err(ErrorKind::Execution(_)) => Ok(fallback),
+        Err(TemplateErrorKind::Execution(_)) => Ok(fallback),
         other => other,
     }
 }
 
-fn encode_json(call: &Call, style: JsonStyle) -> Result<Value> {
+fn encode_json(call: &FunctionCall, style: JsonStyle) -> Result<Value> {
     to_json(call.value(0), style, call.budget())
 }
 
-fn decode_json(call: &Call) -> Result<Value> {
+fn decode_json(call: &FunctionCall) -> Result<Value> {
     let text = call.text(0);
     // Bounds the number of values before `serde_json` allocates them.
     budget::check_item_count(text.bytes().filter(|byte| b",[{".contains(byte)).count())?;

@@ -1,28 +1,28 @@
 //! The functions whose results come from outside the template: variables, partials and UUIDs.
 
-use super::Parameter::Text;
-use super::{Call, Function};
+use super::ParameterType::Text;
+use super::{FunctionCall, TemplateFunction};
 use crate::budget::BoundedString;
 use crate::error::Result;
 use crate::value::Value;
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("env", &[Text], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::new("env", &[Text], |call| {
         Ok(call.context.read_variable(call.text(0))?.into())
     })
     .without_derived_secrets(),
-    Function::new("expandenv", &[Text], expand_variables),
-    Function::new("include", &[Text], |call| {
+    TemplateFunction::new("expandenv", &[Text], expand_variables),
+    TemplateFunction::new("include", &[Text], |call| {
         Ok(call.context.read_partial(call.text(0))?.into())
     })
     .without_derived_secrets(),
-    Function::new("uuidv4", &[], |_| {
+    TemplateFunction::new("uuidv4", &[], |_| {
         Ok(uuid::Uuid::new_v4().to_string().into())
     }),
 ];
 
 /// Go's `os.ExpandEnv`: replaces `$NAME` and `${NAME}`.
-fn expand_variables(call: &mut Call) -> Result<Value> {
+fn expand_variables(call: &mut FunctionCall) -> Result<Value> {
     let mut output = BoundedString::default();
     let mut rest = call.text(0);
     while let Some((text, reference)) = rest.split_once('$') {

@@ -3,15 +3,15 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::budget::{self, Budget};
-use crate::context::Context;
+use crate::budget::{self, RenderBudget};
+use crate::context::RenderContext;
 use crate::error::{Result, execution_error};
-use crate::value::{ElementType, List, Map, Value};
-use crate::{ErrorKind, format};
+use crate::value::{ElementType, ListValue, MapValue, Value};
+use crate::{TemplateErrorKind, format};
 
 /// The Go type of a parameter. Go converts nothing: a `String` parameter rejects a number.
 #[derive(Clone, Copy)]
-pub(crate) enum Parameter {
+pub(crate) enum ParameterType {
     Any,
     Bool,
     Int,
@@ -20,24 +20,24 @@ pub(crate) enum Parameter {
     Dictionary,
 }
 
-type Body = fn(&mut Call) -> Result<Value>;
+type FunctionBody = fn(&mut FunctionCall) -> Result<Value>;
 
-pub(crate) struct Function {
+pub(crate) struct TemplateFunction {
     /// The name and its aliases, separated by spaces. Most `must…` forms are aliases, because Go
     /// turns the plain form's panic into the same template error.
     names: &'static str,
-    parameters: &'static [Parameter],
+    parameters: &'static [ParameterType],
     /// Whether the last parameter takes any number of arguments, including none.
     is_variadic: bool,
     derives_secrets: bool,
-    body: Body,
+    body: FunctionBody,
 }
 
-impl Function {
+impl TemplateFunction {
     pub(super) const fn new(
         names: &'static str,
-        parameters: &'static [Parameter],
-        body: Body,
+        parameters: &'static [ParameterType],
+        body: FunctionBody,
     ) -> Self {
         Self {
             names,
@@ -50,8 +50,8 @@ impl Function {
 
     pub(super) const fn variadic(
         names: &'static str,
-        parameters: &'static [Parameter],
-        body: Body,
+        parameters: &'static [ParameterType],
+        body: FunctionBody,
     ) -> Self {
         Self {
             is_variadic: true,
@@ -69,9 +69,9 @@ impl Function {
         self.names.split(' ')
     }
 
-    pub fn parameter(&self, index: usize) -> Parameter {
+    pub fn parameter(&self, index: usize) -> ParameterType {
         let parameter = self.parameters.get(index).or(self.parameters.last());
-        parameter.copied().unwrap_or(Parameter::Any)
+        parameter.copied().unwrap_or(ParameterType::Any)
     }
 
     pub fn check_argument_count(&self, name: &str, count: usize) -> Result<()> {
@@ -91,18 +91,20 @@ impl Function {
         &self,
         name: &str,
         mut arguments: Vec<Value>,
-        context: &mut Context,
+        context: &mut RenderContext,
     ) -> Result<Value> {
         context.budget.check_time()?;
         budget::check_argument_size(arguments.iter().map(string_length).sum())?;
         let result = self.convert_arguments(&mut arguments).and_then(|()| {
             let arguments = &arguments;
-            (self.body)(&mut Call { arguments, context })
+            (self.body)(&mut FunctionCall { arguments, context })
         });
         let value = result.map_err(|error| match error {
-            ErrorKind::Execution(message) => execution_error(format!("`{name}`: {message}")),
-            ErrorKind::UnusableText(message) => {
-                ErrorKind::UnusableText(format!("`{name}`: {message}"))
+            TemplateErrorKind::Execution(message) => {
+                execution_error(format!("`{name}`: {message}"))
+            }
+            TemplateErrorKind::UnusableText(message) => {
+                TemplateErrorKind::UnusableText(format!("`{name}`: {message}"))
             }
             other => other,
         })?;
@@ -119,15 +121,15 @@ impl Function {
     fn convert_arguments(&self, arguments: &mut [Value]) -> Result<()> {
         for (index, argument) in arguments.iter_mut().enumerate() {
             match (self.parameter(index), &*argument) {
-                (Parameter::Any, Value::Missing) => *argument = Value::Nil,
-                (Parameter::Dictionary, Value::Missing) => *argument = Value::nil_map(),
-                (Parameter::Dictionary, Value::Map(map))
+                (ParameterType::Any, Value::Missing) => *argument = Value::Nil,
+                (ParameterType::Dictionary, Value::Missing) => *argument = Value::nil_map(),
+                (ParameterType::Dictionary, Value::Map(map))
                     if map.element_type == ElementType::Any => {}
-                (Parameter::Any, _)
-                | (Parameter::Bool, Value::Bool(_))
-                | (Parameter::Int, Value::Int(_))
-                | (Parameter::Float, Value::Float(_))
-                | (Parameter::Text, Value::String(_)) => {}
+                (ParameterType::Any, _)
+                | (ParameterType::Bool, Value::Bool(_))
+                | (ParameterType::Int, Value::Int(_))
+                | (ParameterType::Float, Value::Float(_))
+                | (ParameterType::Text, Value::String(_)) => {}
                 (parameter, _) => return Err(type_error(index, parameter, argument)),
             }
         }
@@ -142,14 +144,14 @@ fn string_length(value: &Value) -> usize {
     }
 }
 
-fn type_error(index: usize, expected: Parameter, actual: &Value) -> ErrorKind {
+fn type_error(index: usize, expected: ParameterType, actual: &Value) -> TemplateErrorKind {
     let (expected, advice) = match expected {
-        Parameter::Any => ("a value", ""),
-        Parameter::Bool => ("a bool", "; compare it with `eq` or test it with `empty`"),
-        Parameter::Int => ("an int", "; convert it with `int`"),
-        Parameter::Float => ("a float64", "; convert it with `float64`"),
-        Parameter::Text => ("a string", "; convert it with `toString`"),
-        Parameter::Dictionary => ("a dictionary", ""),
+        ParameterType::Any => ("a value", ""),
+        ParameterType::Bool => ("a bool", "; compare it with `eq` or test it with `empty`"),
+        ParameterType::Int => ("an int", "; convert it with `int`"),
+        ParameterType::Float => ("a float64", "; convert it with `float64`"),
+        ParameterType::Text => ("a string", "; convert it with `toString`"),
+        ParameterType::Dictionary => ("a dictionary", ""),
     };
     let advice = if actual.is_nil() {
         "; check the key or add a `default`"
@@ -163,13 +165,13 @@ fn type_error(index: usize, expected: Parameter, actual: &Value) -> ErrorKind {
 }
 
 /// The arguments of one call. They match the function's signature and are never `Missing`.
-pub(super) struct Call<'c, 'a> {
+pub(super) struct FunctionCall<'c, 'a> {
     pub arguments: &'c [Value],
-    pub context: &'c mut Context<'a>,
+    pub context: &'c mut RenderContext<'a>,
 }
 
-impl<'c> Call<'c, '_> {
-    pub fn budget(&self) -> &Budget {
+impl<'c> FunctionCall<'c, '_> {
+    pub fn budget(&self) -> &RenderBudget {
         &self.context.budget
     }
 
@@ -195,14 +197,14 @@ impl<'c> Call<'c, '_> {
         format::to_text(self.value(index), self.budget())
     }
 
-    pub fn map(&self, index: usize) -> Result<&'c Rc<Map>> {
+    pub fn map(&self, index: usize) -> Result<&'c Rc<MapValue>> {
         match self.value(index) {
             Value::Map(map) if map.element_type == ElementType::Any => Ok(map),
-            other => Err(type_error(index, Parameter::Dictionary, other)),
+            other => Err(type_error(index, ParameterType::Dictionary, other)),
         }
     }
 
-    pub fn list(&self, index: usize) -> Result<&'c List> {
+    pub fn list(&self, index: usize) -> Result<&'c ListValue> {
         match self.value(index) {
             Value::List(list) => Ok(list),
             other => Err(execution_error(format!(

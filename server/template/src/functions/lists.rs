@@ -2,41 +2,41 @@
 
 use std::sync::Arc;
 
-use super::Parameter::{Any, Int, Text};
+use super::ParameterType::{Any, Int, Text};
 use super::conversion::to_integer;
-use super::{Call, Function};
-use crate::budget::{self, BoundedString, Budget};
+use super::{FunctionCall, TemplateFunction};
+use crate::budget::{self, BoundedString, RenderBudget};
 use crate::error::{Result, execution_error};
 use crate::format;
 use crate::value::{ElementType, Value};
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::variadic("list tuple", &[Any], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::variadic("list tuple", &[Any], |call| {
         Ok(Value::list(call.arguments.to_vec()))
     }),
-    Function::new("append mustAppend push mustPush", &[Any, Any], |call| {
+    TemplateFunction::new("append mustAppend push mustPush", &[Any, Any], |call| {
         Ok(Value::list([call.items(0)?, &call.arguments[1..]].concat()))
     }),
-    Function::new("prepend mustPrepend", &[Any, Any], |call| {
+    TemplateFunction::new("prepend mustPrepend", &[Any, Any], |call| {
         Ok(Value::list([&call.arguments[1..], call.items(0)?].concat()))
     }),
-    Function::variadic("concat", &[Any], concat),
-    Function::new("first mustFirst", &[Any], |call| {
+    TemplateFunction::variadic("concat", &[Any], concat),
+    TemplateFunction::new("first mustFirst", &[Any], |call| {
         Ok(call.items(0)?.first().cloned().unwrap_or(Value::Nil))
     }),
-    Function::new("last mustLast", &[Any], |call| {
+    TemplateFunction::new("last mustLast", &[Any], |call| {
         Ok(call.items(0)?.last().cloned().unwrap_or(Value::Nil))
     }),
-    Function::new("rest mustRest", &[Any], |call| {
+    TemplateFunction::new("rest mustRest", &[Any], |call| {
         Ok(remainder(call.items(0)?.split_first()))
     }),
-    Function::new("initial mustInitial", &[Any], |call| {
+    TemplateFunction::new("initial mustInitial", &[Any], |call| {
         Ok(remainder(call.items(0)?.split_last()))
     }),
-    Function::new("reverse mustReverse", &[Any], |call| {
+    TemplateFunction::new("reverse mustReverse", &[Any], |call| {
         Ok(Value::list(call.items(0)?.iter().rev().cloned().collect()))
     }),
-    Function::new("compact mustCompact", &[Any], |call| {
+    TemplateFunction::new("compact mustCompact", &[Any], |call| {
         let items = call
             .items(0)?
             .iter()
@@ -44,9 +44,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
             .filter(|item| !item.is_empty());
         Ok(Value::list(items.cloned().collect()))
     }),
-    Function::new("uniq mustUniq", &[Any], uniq),
-    Function::variadic("without mustWithout", &[Any, Any], without),
-    Function::new("has mustHas", &[Any, Any], |call| {
+    TemplateFunction::new("uniq mustUniq", &[Any], uniq),
+    TemplateFunction::variadic("without mustWithout", &[Any, Any], without),
+    TemplateFunction::new("has mustHas", &[Any, Any], |call| {
         let items = if call.value(1).is_nil() {
             &[]
         } else {
@@ -54,14 +54,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
         };
         Ok(contains(items, call.value(0), call.budget())?.into())
     }),
-    Function::variadic("slice mustSlice", &[Any, Any], slice),
-    Function::new("chunk mustChunk", &[Int, Any], chunk),
-    Function::new("join", &[Text, Any], join),
-    Function::new("toStrings", &[Any], |call| match call.value(0) {
+    TemplateFunction::variadic("slice mustSlice", &[Any, Any], slice),
+    TemplateFunction::new("chunk mustChunk", &[Int, Any], chunk),
+    TemplateFunction::new("join", &[Text, Any], join),
+    TemplateFunction::new("toStrings", &[Any], |call| match call.value(0) {
         Value::List(list) if list.element_type == ElementType::String => Ok(call.value(0).clone()),
         other => Ok(string_list(to_strings(other, call.budget())?)),
     }),
-    Function::new("sortAlpha", &[Any], sort_alphabetically),
+    TemplateFunction::new("sortAlpha", &[Any], sort_alphabetically),
 ];
 
 fn remainder(split: Option<(&Value, &[Value])>) -> Value {
@@ -71,7 +71,7 @@ fn remainder(split: Option<(&Value, &[Value])>) -> Value {
     }
 }
 
-fn concat(call: &mut Call) -> Result<Value> {
+fn concat(call: &mut FunctionCall) -> Result<Value> {
     let mut items = Vec::new();
     for index in 0..call.arguments.len() {
         items.extend_from_slice(call.items(index)?);
@@ -83,7 +83,7 @@ fn concat(call: &mut Call) -> Result<Value> {
     Ok(Value::list(items))
 }
 
-fn contains(items: &[Value], wanted: &Value, budget: &Budget) -> Result<bool> {
+fn contains(items: &[Value], wanted: &Value, budget: &RenderBudget) -> Result<bool> {
     for item in items {
         if item.deep_equal(wanted, budget, 0)? {
             return Ok(true);
@@ -92,7 +92,7 @@ fn contains(items: &[Value], wanted: &Value, budget: &Budget) -> Result<bool> {
     Ok(false)
 }
 
-fn uniq(call: &mut Call) -> Result<Value> {
+fn uniq(call: &mut FunctionCall) -> Result<Value> {
     let mut items = Vec::new();
     for item in call.items(0)? {
         if !contains(&items, item, call.budget())? {
@@ -102,7 +102,7 @@ fn uniq(call: &mut Call) -> Result<Value> {
     Ok(Value::list(items))
 }
 
-fn without(call: &mut Call) -> Result<Value> {
+fn without(call: &mut FunctionCall) -> Result<Value> {
     let mut items = Vec::new();
     for item in call.items(0)? {
         if !contains(&call.arguments[1..], item, call.budget())? {
@@ -112,7 +112,7 @@ fn without(call: &mut Call) -> Result<Value> {
     Ok(Value::list(items))
 }
 
-fn slice(call: &mut Call) -> Result<Value> {
+fn slice(call: &mut FunctionCall) -> Result<Value> {
     let list = call.list(0)?;
     if list.items.is_empty() {
         return Ok(Value::Nil);
@@ -128,7 +128,7 @@ fn slice(call: &mut Call) -> Result<Value> {
     }
 }
 
-fn chunk(call: &mut Call) -> Result<Value> {
+fn chunk(call: &mut FunctionCall) -> Result<Value> {
     let Ok(size @ 1..) = usize::try_from(call.int(0)) else {
         return Err(execution_error("the size must be positive"));
     };
@@ -140,7 +140,7 @@ fn chunk(call: &mut Call) -> Result<Value> {
 }
 
 /// The printed items of a list without its nils. Any other value counts as a list of one item.
-fn to_strings(value: &Value, budget: &Budget) -> Result<Vec<Arc<str>>> {
+fn to_strings(value: &Value, budget: &RenderBudget) -> Result<Vec<Arc<str>>> {
     let items = match value {
         Value::List(list) => &list.items[..],
         other => std::slice::from_ref(other),
@@ -161,7 +161,7 @@ pub(super) fn string_list<T: Into<Arc<str>>>(texts: Vec<T>) -> Value {
     Value::typed_list(ElementType::String, items.collect())
 }
 
-fn join(call: &mut Call) -> Result<Value> {
+fn join(call: &mut FunctionCall) -> Result<Value> {
     let mut output = BoundedString::default();
     for (index, text) in to_strings(call.value(1), call.budget())?.iter().enumerate() {
         output.push_str(if index > 0 { call.text(0) } else { "" })?;
@@ -170,7 +170,7 @@ fn join(call: &mut Call) -> Result<Value> {
     Ok(output.into())
 }
 
-fn sort_alphabetically(call: &mut Call) -> Result<Value> {
+fn sort_alphabetically(call: &mut FunctionCall) -> Result<Value> {
     let mut texts = match call.value(0) {
         Value::List(list) if list.is_nil && list.element_type == ElementType::String => {
             return Ok(call.value(0).clone());

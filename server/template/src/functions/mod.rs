@@ -21,8 +21,8 @@ pub use regex_syntax::{MAX_REGEX_BYTES, translate_regex};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-pub(crate) use function::Parameter;
-use function::{Call, Function};
+pub(crate) use function::ParameterType;
+use function::{FunctionCall, TemplateFunction};
 pub(crate) use regexes::RegexCache;
 
 /// The Sprig functions that [`Program::parse`](crate::Program::parse) refuses by name.
@@ -42,7 +42,7 @@ pub const UNSUPPORTED_FUNCTIONS: &[&str] = &[
     "getHostByName", "semver", "semverCompare", "urlJoin", "urlParse",
 ];
 
-const TABLES: [&[Function]; 12] = [
+const TABLES: [&[TemplateFunction]; 12] = [
     arithmetic::FUNCTIONS,
     builtins::FUNCTIONS,
     case::FUNCTIONS,
@@ -57,21 +57,21 @@ const TABLES: [&[Function]; 12] = [
     text::FUNCTIONS,
 ];
 
-static BY_NAME: LazyLock<HashMap<&str, &Function>> = LazyLock::new(|| {
+static BY_NAME: LazyLock<HashMap<&str, &TemplateFunction>> = LazyLock::new(|| {
     let functions = TABLES.into_iter().flatten();
     functions
         .flat_map(|function| function.names().map(move |name| (name, function)))
         .collect()
 });
 
-pub(crate) fn find(name: &str) -> Option<&'static Function> {
+pub(crate) fn find(name: &str) -> Option<&'static TemplateFunction> {
     BY_NAME.get(name).copied()
 }
 
 /// The names of all functions that a template can call, sorted.
 pub fn supported_functions() -> Vec<&'static str> {
     let functions = TABLES.into_iter().flatten();
-    let mut names: Vec<_> = functions.flat_map(Function::names).collect();
+    let mut names: Vec<_> = functions.flat_map(TemplateFunction::names).collect();
     names.sort_unstable();
     names
 }

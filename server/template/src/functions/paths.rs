@@ -1,21 +1,21 @@
 //! Sprig's functions for slash-separated paths. The `os…` forms behave as on Linux.
 
-use super::Function;
-use super::Parameter::Text;
+use super::ParameterType::Text;
+use super::TemplateFunction;
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("base osBase", &[Text], |call| Ok(base(call.text(0)).into())),
-    Function::new("clean osClean", &[Text], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::new("base osBase", &[Text], |call| Ok(base(call.text(0)).into())),
+    TemplateFunction::new("clean osClean", &[Text], |call| {
         Ok(clean(call.text(0)).into())
     }),
-    Function::new("dir osDir", &[Text], |call| {
+    TemplateFunction::new("dir osDir", &[Text], |call| {
         Ok(clean(split_file_name(call.text(0)).0).into())
     }),
-    Function::new("ext osExt", &[Text], |call| {
+    TemplateFunction::new("ext osExt", &[Text], |call| {
         let (_, name) = split_file_name(call.text(0));
         Ok(name.rfind('.').map_or("", |dot| &name[dot..]).into())
     }),
-    Function::new("isAbs osIsAbs", &[Text], |call| {
+    TemplateFunction::new("isAbs osIsAbs", &[Text], |call| {
         Ok(call.text(0).starts_with('/').into())
     }),
 ];

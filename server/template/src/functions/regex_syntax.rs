@@ -9,7 +9,7 @@ pub const MAX_REGEX_BYTES: usize = 64 << 20;
 /// Returns a pattern that matches in the `regex` crate what `pattern` matches in Go.
 #[must_use]
 pub fn translate_regex(pattern: &str) -> String {
-    let mut translator = Translator {
+    let mut translator = RegexTranslator {
         rest: pattern,
         output: String::new(),
     };
@@ -32,12 +32,12 @@ fn starts_repetition(text: &str) -> bool {
     text.starts_with(is_digit) && rest.trim_start_matches(is_digit).starts_with('}')
 }
 
-struct Translator<'a> {
+struct RegexTranslator<'a> {
     rest: &'a str,
     output: String,
 }
 
-impl Translator<'_> {
+impl RegexTranslator<'_> {
     fn next(&mut self) -> Option<char> {
         let c = self.rest.chars().next()?;
         self.rest = &self.rest[c.len_utf8()..];
@@ -53,7 +53,7 @@ impl Translator<'_> {
         let end = self
             .rest
             .find(terminator)
-            .map_or(self.rest.len(), |at| at + terminator.len());
+            .map_or(self.rest.len(), |index| index + terminator.len());
         self.output.push_str(&self.rest[..end]);
         self.rest = &self.rest[end..];
     }

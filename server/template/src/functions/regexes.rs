@@ -5,41 +5,41 @@ use std::rc::Rc;
 
 use regex::{Regex, RegexBuilder};
 
-use super::Parameter::{Int, Text};
+use super::ParameterType::{Int, Text};
 use super::lists::string_list;
-use super::{Call, Function, translate_regex};
-use crate::ErrorKind;
+use super::{FunctionCall, TemplateFunction, translate_regex};
+use crate::TemplateErrorKind;
 use crate::budget::{self, BoundedString};
 use crate::error::{Result, execution_error};
 use crate::value::{ElementType, Value};
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("regexMatch", &[Text, Text], |call| match is_match(call) {
-        Err(ErrorKind::Execution(_)) => Ok(false.into()),
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::new("regexMatch", &[Text, Text], |call| match is_match(call) {
+        Err(TemplateErrorKind::Execution(_)) => Ok(false.into()),
         other => other,
     }),
-    Function::new("mustRegexMatch", &[Text, Text], is_match),
-    Function::new("regexFind mustRegexFind", &[Text, Text], |call| {
+    TemplateFunction::new("mustRegexMatch", &[Text, Text], is_match),
+    TemplateFunction::new("regexFind mustRegexFind", &[Text, Text], |call| {
         let found = compile(call)?.find(call.text(1));
         Ok(found.map_or("", |found| found.as_str()).into())
     }),
-    Function::new(
+    TemplateFunction::new(
         "regexFindAll mustRegexFindAll",
         &[Text, Text, Int],
         find_all,
     ),
-    Function::new(
+    TemplateFunction::new(
         "regexReplaceAll mustRegexReplaceAll",
         &[Text, Text, Text],
         |call| replace_all(call, call.text(2)),
     ),
-    Function::new(
+    TemplateFunction::new(
         "regexReplaceAllLiteral mustRegexReplaceAllLiteral",
         &[Text, Text, Text],
         |call| replace_all(call, &call.text(2).replace('$', "$$")),
     ),
-    Function::new("regexSplit mustRegexSplit", &[Text, Text, Int], split),
-    Function::new("regexQuoteMeta", &[Text], |call| {
+    TemplateFunction::new("regexSplit mustRegexSplit", &[Text, Text, Int], split),
+    TemplateFunction::new("regexQuoteMeta", &[Text], |call| {
         Ok(quote_meta(call.text(0)).into())
     }),
 ];
@@ -81,13 +81,13 @@ impl RegexCache {
     }
 }
 
-fn size_error(limit: usize) -> ErrorKind {
-    ErrorKind::Limit(format!(
+fn size_error(limit: usize) -> TemplateErrorKind {
+    TemplateErrorKind::Limit(format!(
         "a regular expression exceeds the size limit of {limit} bytes; simplify it or search a shorter text"
     ))
 }
 
-fn convert_error(error: regex::Error) -> ErrorKind {
+fn convert_error(error: regex::Error) -> TemplateErrorKind {
     if let regex::Error::CompiledTooBig(limit) = error {
         return size_error(limit);
     }
@@ -99,7 +99,7 @@ fn convert_error(error: regex::Error) -> ErrorKind {
         .unwrap_or_default()
         .trim_start_matches("error: ");
     if reason.contains("nested parentheses") {
-        return ErrorKind::Limit(format!(
+        return TemplateErrorKind::Limit(format!(
             "a regular expression exceeds the nesting limit of {MAX_PATTERN_NESTING} levels"
         ));
     }
@@ -107,21 +107,21 @@ fn convert_error(error: regex::Error) -> ErrorKind {
 }
 
 /// Every function takes the pattern first and the text second.
-fn compile(call: &mut Call) -> Result<Rc<Regex>> {
+fn compile(call: &mut FunctionCall) -> Result<Rc<Regex>> {
     let (pattern, text) = (call.text(0), call.text(1));
     call.context.regexes.compile(pattern, text.len())
 }
 
-fn is_match(call: &mut Call) -> Result<Value> {
+fn is_match(call: &mut FunctionCall) -> Result<Value> {
     Ok(compile(call)?.is_match(call.text(1)).into())
 }
 
 /// The third argument limits the number of results, unless it is negative.
-fn result_limit(call: &Call) -> usize {
+fn result_limit(call: &FunctionCall) -> usize {
     usize::try_from(call.int(2)).unwrap_or(usize::MAX)
 }
 
-fn find_all(call: &mut Call) -> Result<Value> {
+fn find_all(call: &mut FunctionCall) -> Result<Value> {
     let mut texts = Vec::new();
     for found in compile(call)?
         .find_iter(call.text(1))
@@ -137,7 +137,7 @@ fn find_all(call: &mut Call) -> Result<Value> {
     Ok(string_list(texts))
 }
 
-fn split(call: &mut Call) -> Result<Value> {
+fn split(call: &mut FunctionCall) -> Result<Value> {
     let regex = compile(call)?;
     let (text, limit) = (call.text(1), result_limit(call));
     if limit == 0 {
@@ -166,7 +166,7 @@ fn split(call: &mut Call) -> Result<Value> {
     Ok(string_list(parts))
 }
 
-fn replace_all(call: &mut Call, replacement: &str) -> Result<Value> {
+fn replace_all(call: &mut FunctionCall, replacement: &str) -> Result<Value> {
     let text = call.text(1);
     let mut output = BoundedString::default();
     let mut copied_until = 0;

@@ -2,85 +2,85 @@
 
 use std::collections::HashSet;
 
-use super::Parameter::{Any, Int, Text};
+use super::ParameterType::{Any, Int, Text};
 use super::lists::string_list;
-use super::{Call, Function};
+use super::{FunctionCall, TemplateFunction};
 use crate::budget::{self, BoundedString};
-use crate::error::{ErrorKind, Result, execution_error};
+use crate::error::{Result, TemplateErrorKind, execution_error};
 use crate::format;
 use crate::value::{ElementType, Value};
 
-pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("hello", &[], |_| Ok("Hello!".into())),
-    Function::new("contains", &[Text, Text], |call| {
+pub(super) const FUNCTIONS: &[TemplateFunction] = &[
+    TemplateFunction::new("hello", &[], |_| Ok("Hello!".into())),
+    TemplateFunction::new("contains", &[Text, Text], |call| {
         Ok(call.text(1).contains(call.text(0)).into())
     }),
-    Function::new("hasPrefix", &[Text, Text], |call| {
+    TemplateFunction::new("hasPrefix", &[Text, Text], |call| {
         Ok(call.text(1).starts_with(call.text(0)).into())
     }),
-    Function::new("hasSuffix", &[Text, Text], |call| {
+    TemplateFunction::new("hasSuffix", &[Text, Text], |call| {
         Ok(call.text(1).ends_with(call.text(0)).into())
     }),
-    Function::new("trim", &[Text], |call| Ok(call.text(0).trim().into())),
-    Function::new("trimAll trimall", &[Text, Text], |call| {
+    TemplateFunction::new("trim", &[Text], |call| Ok(call.text(0).trim().into())),
+    TemplateFunction::new("trimAll trimall", &[Text, Text], |call| {
         let removed: HashSet<char> = call.text(0).chars().collect();
         Ok(call.text(1).trim_matches(|c| removed.contains(&c)).into())
     }),
-    Function::new("trimPrefix", &[Text, Text], |call| {
+    TemplateFunction::new("trimPrefix", &[Text, Text], |call| {
         let text = call.text(1);
         Ok(text.strip_prefix(call.text(0)).unwrap_or(text).into())
     }),
-    Function::new("trimSuffix", &[Text, Text], |call| {
+    TemplateFunction::new("trimSuffix", &[Text, Text], |call| {
         let text = call.text(1);
         Ok(text.strip_suffix(call.text(0)).unwrap_or(text).into())
     }),
-    Function::new("nospace", &[Text], |call| {
+    TemplateFunction::new("nospace", &[Text], |call| {
         Ok(remove_spaces(call.text(0)).into())
     }),
-    Function::new(
+    TemplateFunction::new(
         "initials",
         &[Text],
         |call| Ok(initials(call.text(0)).into()),
     ),
-    Function::new("repeat", &[Int, Text], |call| {
+    TemplateFunction::new("repeat", &[Int, Text], |call| {
         Ok(repeat(call.text(1), call.int(0))?.into())
     }),
-    Function::new("replace", &[Text, Text, Text], |call| {
+    TemplateFunction::new("replace", &[Text, Text, Text], |call| {
         Ok(replace(call.text(2), call.text(0), call.text(1))?.into())
     }),
-    Function::new("indent", &[Int, Text], |call| Ok(indent(call)?.into())),
-    Function::new("nindent", &[Int, Text], |call| {
+    TemplateFunction::new("indent", &[Int, Text], |call| Ok(indent(call)?.into())),
+    TemplateFunction::new("nindent", &[Int, Text], |call| {
         Ok(format!("\n{}", indent(call)?).into())
     }),
-    Function::new("plural", &[Text, Text, Int], |call| {
+    TemplateFunction::new("plural", &[Text, Text, Int], |call| {
         Ok(call.value(if call.int(2) == 1 { 0 } else { 1 }).clone())
     }),
-    Function::variadic("cat", &[Any], |call| join_arguments(call, str::to_owned)),
-    Function::variadic("quote", &[Any], |call| join_arguments(call, format::quote)),
-    Function::variadic("squote", &[Any], |call| {
+    TemplateFunction::variadic("cat", &[Any], |call| join_arguments(call, str::to_owned)),
+    TemplateFunction::variadic("quote", &[Any], |call| join_arguments(call, format::quote)),
+    TemplateFunction::variadic("squote", &[Any], |call| {
         join_arguments(call, |text| format!("'{text}'"))
     }),
-    Function::new("trunc", &[Int, Text], truncate),
-    Function::new("substr", &[Int, Int, Text], substring),
-    Function::new("abbrev", &[Int, Text], |call| {
+    TemplateFunction::new("trunc", &[Int, Text], truncate),
+    TemplateFunction::new("substr", &[Int, Int, Text], substring),
+    TemplateFunction::new("abbrev", &[Int, Text], |call| {
         abbreviate(call.text(1), 0, call.int(0))
     }),
-    Function::new("abbrevboth", &[Int, Int, Text], |call| {
+    TemplateFunction::new("abbrevboth", &[Int, Int, Text], |call| {
         abbreviate(call.text(2), call.int(0), call.int(1))
     }),
-    Function::new("wrap", &[Int, Text], |call| {
+    TemplateFunction::new("wrap", &[Int, Text], |call| {
         wrap(call.text(1), call.int(0), None)
     }),
-    Function::new("wrapWith", &[Int, Text, Text], |call| {
+    TemplateFunction::new("wrapWith", &[Int, Text, Text], |call| {
         wrap(call.text(2), call.int(0), Some(call.text(1)))
     }),
-    Function::new("splitList", &[Text, Text], |call| {
+    TemplateFunction::new("splitList", &[Text, Text], |call| {
         Ok(string_list(split(call.text(1), call.text(0), -1)?))
     }),
-    Function::new("split", &[Text, Text], |call| {
+    TemplateFunction::new("split", &[Text, Text], |call| {
         Ok(numbered(split(call.text(1), call.text(0), -1)?))
     }),
-    Function::new("splitn", &[Text, Int, Text], |call| {
+    TemplateFunction::new("splitn", &[Text, Int, Text], |call| {
         Ok(numbered(split(call.text(2), call.text(0), call.int(1))?))
     }),
 ];
@@ -88,7 +88,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// Go's strings hold any bytes. Ours hold UTF-8, because they end up in a JSON document.
 pub(super) fn utf8_text(bytes: &[u8]) -> Result<Value> {
     let text = str::from_utf8(bytes).map_err(|_| {
-        ErrorKind::UnusableText(
+        TemplateErrorKind::UnusableText(
             "the result is not valid UTF-8; it is binary or splits a character".into(),
         )
     })?;
@@ -127,14 +127,14 @@ fn replace(text: &str, old: &str, new: &str) -> Result<String> {
     Ok(text.replace(old, new))
 }
 
-fn indent(call: &Call) -> Result<String> {
+fn indent(call: &FunctionCall) -> Result<String> {
     let padding = repeat(" ", call.int(0))?;
     let indented = replace(call.text(1), "\n", &format!("\n{padding}"))?;
     Ok(padding + &indented)
 }
 
 /// Prints and decorates the arguments that are not nil, separated by spaces.
-fn join_arguments(call: &Call, decorate: fn(&str) -> String) -> Result<Value> {
+fn join_arguments(call: &FunctionCall, decorate: fn(&str) -> String) -> Result<Value> {
     let mut output = BoundedString::default();
     let values = call.arguments.iter().filter(|value| !value.is_nil());
     for (index, value) in values.enumerate() {
@@ -145,7 +145,7 @@ fn join_arguments(call: &Call, decorate: fn(&str) -> String) -> Result<Value> {
 }
 
 /// A negative count retains the end of the text.
-fn truncate(call: &mut Call) -> Result<Value> {
+fn truncate(call: &mut FunctionCall) -> Result<Value> {
     let bytes = call.text(1).as_bytes();
     let count = call.int(0).unsigned_abs().min(bytes.len() as u64) as usize;
     if call.int(0) < 0 {
@@ -155,7 +155,7 @@ fn truncate(call: &mut Call) -> Result<Value> {
     }
 }
 
-fn substring(call: &mut Call) -> Result<Value> {
+fn substring(call: &mut FunctionCall) -> Result<Value> {
     let bytes = call.text(2).as_bytes();
     let part = match (usize::try_from(call.int(0)), usize::try_from(call.int(1))) {
         (Ok(start), Ok(end)) => bytes.get(start..end.min(bytes.len())),

@@ -6,13 +6,13 @@ use std::collections::HashSet;
 use gotmpl::parse::{BranchNode, Expr, ListNode, Node, PipeNode};
 
 use crate::functions::{self, UNSUPPORTED_FUNCTIONS};
-use crate::{ErrorKind, TemplateError};
+use crate::{TemplateError, TemplateErrorKind};
 
 type CheckResult = Result<(), TemplateError>;
 
 /// Returns the first call of a function that Sprig has and this crate has not, as the error that rendering gives.
 pub(super) fn check(file: &str, body: &ListNode) -> Result<Option<TemplateError>, TemplateError> {
-    let mut checker = Checker {
+    let mut checker = SyntaxChecker {
         file,
         variables: HashSet::from(["$"]),
         declaration_order: Vec::new(),
@@ -23,7 +23,7 @@ pub(super) fn check(file: &str, body: &ListNode) -> Result<Option<TemplateError>
     Ok(checker.unsupported)
 }
 
-struct Checker<'a> {
+struct SyntaxChecker<'a> {
     file: &'a str,
     /// The variables in scope.
     variables: HashSet<&'a str>,
@@ -33,9 +33,9 @@ struct Checker<'a> {
     unsupported: Option<TemplateError>,
 }
 
-impl<'a> Checker<'a> {
+impl<'a> SyntaxChecker<'a> {
     fn reject(&self, line: usize, message: impl Into<String>) -> CheckResult {
-        let kind = ErrorKind::Syntax(message.into());
+        let kind = TemplateErrorKind::Syntax(message.into());
         Err(TemplateError::new(self.file, line, kind))
     }
 
@@ -117,7 +117,7 @@ impl<'a> Checker<'a> {
             return Ok(());
         }
         if UNSUPPORTED_FUNCTIONS.contains(&name) {
-            let kind = ErrorKind::UnsupportedFunction(name.to_owned());
+            let kind = TemplateErrorKind::UnsupportedFunction(name.to_owned());
             self.unsupported
                 .get_or_insert(TemplateError::new(self.file, line, kind));
             return Ok(());

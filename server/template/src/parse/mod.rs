@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 use gotmpl::parse::{ListNode, Parser};
 
-use crate::{ErrorKind, SourceFile, TemplateError};
+use crate::{SourceFile, TemplateError, TemplateErrorKind};
 
 /// The body of a file, a `define` or a `block`.
 #[derive(Clone, Debug)]
-pub(crate) struct Definition {
+pub(crate) struct TemplateDefinition {
     pub file: String,
     pub body: ListNode,
     /// The first call of a function that only a real KrakenD has.
@@ -23,9 +23,9 @@ pub(crate) struct Definition {
 }
 
 /// Templates by name.
-pub(crate) type Definitions = BTreeMap<String, Definition>;
+pub(crate) type TemplatesByName = BTreeMap<String, TemplateDefinition>;
 
-pub(crate) fn parse_file(file: &SourceFile) -> Result<Definitions, TemplateError> {
+pub(crate) fn parse_file(file: &SourceFile) -> Result<TemplatesByName, TemplateError> {
     let text = scanner::normalize(file)?;
     let (root, defines) = Parser::with_name(Some(&file.path), &text, "{{", "}}")
         .and_then(Parser::parse)
@@ -35,7 +35,7 @@ pub(crate) fn parse_file(file: &SourceFile) -> Result<Definitions, TemplateError
         .map(|define| (define.name.to_string(), define.body))
         .chain([(file.template_name().to_owned(), root)]);
 
-    let mut definitions = Definitions::new();
+    let mut definitions = TemplatesByName::new();
     for (name, body) in bodies {
         let unsupported = checker::check(&file.path, &body)?;
         let earlier = definitions.get(&name);
@@ -43,7 +43,7 @@ pub(crate) fn parse_file(file: &SourceFile) -> Result<Definitions, TemplateError
             let file = file.path.clone();
             definitions.insert(
                 name,
-                Definition {
+                TemplateDefinition {
                     file,
                     body,
                     unsupported,
@@ -51,7 +51,7 @@ pub(crate) fn parse_file(file: &SourceFile) -> Result<Definitions, TemplateError
             );
         } else if !body.is_empty_tree() {
             let message = format!("template {name:?} is defined twice in this file; rename one");
-            let kind = ErrorKind::Syntax(message);
+            let kind = TemplateErrorKind::Syntax(message);
             return Err(TemplateError::new(&file.path, body.pos.line, kind));
         }
     }
@@ -64,5 +64,5 @@ fn convert_error(file: &SourceFile, error: gotmpl::TemplateError) -> TemplateErr
         Lex { line, message, .. } | Parse { line, message, .. } => (line.max(1), message),
         other => (1, other.to_string()),
     };
-    TemplateError::new(&file.path, line, ErrorKind::Syntax(message))
+    TemplateError::new(&file.path, line, TemplateErrorKind::Syntax(message))
 }

@@ -6,7 +6,7 @@
 //! preserved.
 
 use super::string_literal;
-use crate::{ErrorKind, SourceFile, TemplateError};
+use crate::{SourceFile, TemplateError, TemplateErrorKind};
 
 /// Open blocks plus open parentheses. Below `gotmpl`'s own bound, whose error has no line.
 const MAX_NESTING: usize = 90;
@@ -25,7 +25,7 @@ struct OpenBlock<'a> {
     has_else: bool,
 }
 
-struct Scanner<'a> {
+struct TemplateScanner<'a> {
     path: &'a str,
     rest: &'a str,
     line: usize,
@@ -35,7 +35,7 @@ struct Scanner<'a> {
 
 /// Returns text that `gotmpl` parses the way Go parses the file.
 pub(super) fn normalize(file: &SourceFile) -> Result<String, TemplateError> {
-    let mut scanner = Scanner {
+    let mut scanner = TemplateScanner {
         path: &file.path,
         rest: &file.text,
         line: 1,
@@ -54,13 +54,17 @@ pub(super) fn normalize(file: &SourceFile) -> Result<String, TemplateError> {
     Ok(scanner.output + scanner.rest)
 }
 
-impl<'a> Scanner<'a> {
+impl<'a> TemplateScanner<'a> {
     fn syntax_error(&self, message: impl Into<String>) -> TemplateError {
-        TemplateError::new(self.path, self.line, ErrorKind::Syntax(message.into()))
+        TemplateError::new(
+            self.path,
+            self.line,
+            TemplateErrorKind::Syntax(message.into()),
+        )
     }
 
     fn limit_error(&self, message: String) -> TemplateError {
-        TemplateError::new(self.path, self.line, ErrorKind::Limit(message))
+        TemplateError::new(self.path, self.line, TemplateErrorKind::Limit(message))
     }
 
     fn skip(&mut self, length: usize) -> &'a str {

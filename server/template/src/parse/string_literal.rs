@@ -5,10 +5,10 @@
 
 use std::str::Chars;
 
-use crate::ErrorKind;
+use crate::TemplateErrorKind;
 use crate::error::Result;
 
-pub(super) struct Literal {
+pub(super) struct StringLiteral {
     /// Bytes in the source, including the quotes.
     pub source_length: usize,
     /// An equivalent literal with the same number of line feeds.
@@ -16,10 +16,10 @@ pub(super) struct Literal {
 }
 
 /// Reads the string, raw string or character literal at the start of `source`.
-pub(super) fn scan(source: &str) -> Result<Literal> {
+pub(super) fn scan(source: &str) -> Result<StringLiteral> {
     if let Some(rest) = source.strip_prefix('`') {
         let (content, _) = rest.split_once('`').ok_or_else(unclosed_error)?;
-        return Ok(Literal {
+        return Ok(StringLiteral {
             source_length: content.len() + "``".len(),
             normalized: format!("`{}`", content.replace('\r', "")),
         });
@@ -41,7 +41,7 @@ pub(super) fn scan(source: &str) -> Result<Literal> {
     } else {
         source[..source_length].to_owned()
     };
-    Ok(Literal {
+    Ok(StringLiteral {
         source_length,
         normalized,
     })
@@ -49,7 +49,7 @@ pub(super) fn scan(source: &str) -> Result<Literal> {
 
 fn requote(bytes: Vec<u8>) -> Result<String> {
     let text = String::from_utf8(bytes)
-        .map_err(|_| ErrorKind::Syntax("the string is not valid UTF-8".to_owned()))?;
+        .map_err(|_| TemplateErrorKind::Syntax("the string is not valid UTF-8".to_owned()))?;
     let escaped = text.replace('\\', r"\\").replace('"', "\\\"");
     Ok(format!("\"{}\"", escaped.replace('\n', r"\n")))
 }
@@ -86,11 +86,11 @@ fn push_char(bytes: &mut Vec<u8>, c: char) {
     bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
 }
 
-fn unclosed_error() -> ErrorKind {
-    ErrorKind::Syntax("the string is never closed; add the closing quote".to_owned())
+fn unclosed_error() -> TemplateErrorKind {
+    TemplateErrorKind::Syntax("the string is never closed; add the closing quote".to_owned())
 }
 
-fn escape_error() -> ErrorKind {
+fn escape_error() -> TemplateErrorKind {
     let message = "invalid escape in a string; double the backslash or use a `raw string`";
-    ErrorKind::Syntax(message.to_owned())
+    TemplateErrorKind::Syntax(message.to_owned())
 }

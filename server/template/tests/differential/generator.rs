@@ -4,8 +4,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::Case;
-use crate::signatures::{self, Signature};
+use crate::TemplateCase;
+use crate::signatures::{self, FunctionSignature};
 
 // Each table lists alternatives separated by `¦`.
 const WORDS: &str = "a¦b¦foo¦Bar¦HTTP¦X¦2¦404¦ ¦ ¦_¦-¦.¦,¦/¦é¦É¦ß¦世¦😀¦<&>¦'¦=¦+¦%¦\\n¦\\t¦\\\"¦\\\\¦\\u2028¦\\u00a0¦\\x01¦\\x7f¦}}¦two words";
@@ -23,9 +23,9 @@ const TYPE_NAMES: &str = "string¦int¦int64¦float64¦bool¦slice¦map¦invalid
 const PATH_PARTS: &str = "/¦/¦/¦.¦..¦a¦b.c¦.d";
 const TEXTS: &str = "a¦ ¦\n¦\r\n¦\t b ¦\u{a0}¦é¦}}¦\"k\": ¦{ ¦-";
 
-pub struct Generator {
+pub struct TemplateGenerator {
     random: StdRng,
-    signatures: Vec<Signature>,
+    signatures: Vec<FunctionSignature>,
     /// The signature that the next single call exercises, so that every one gets its turn.
     next_signature: usize,
     is_in_range: bool,
@@ -33,7 +33,7 @@ pub struct Generator {
     may_call_template: bool,
 }
 
-impl Generator {
+impl TemplateGenerator {
     pub fn new(seed: u64) -> Self {
         Self {
             random: StdRng::seed_from_u64(seed),
@@ -44,19 +44,19 @@ impl Generator {
         }
     }
 
-    pub fn case(&mut self) -> Case {
+    pub fn case(&mut self) -> TemplateCase {
         if self.random.random_bool(0.2) {
             return self.program();
         }
         self.next_signature = (self.next_signature + 1) % self.signatures.len();
         let depth = self.random.random_range(0..3);
         let call = self.call(self.signatures[self.next_signature], depth);
-        Case(vec![format!(
+        TemplateCase(vec![format!(
             "{{{{ $x := 1 }}}}{{{{ $r := {call} }}}}{{{{ $r }}}} {{{{ typeOf $r }}}} {{{{ toJson $r }}}}"
         )])
     }
 
-    fn program(&mut self) -> Case {
+    fn program(&mut self) -> TemplateCase {
         self.may_call_template = true;
         let main = self.body(2);
         self.may_call_template = false;
@@ -69,7 +69,7 @@ impl Generator {
                 self.body(0)
             ));
         }
-        Case(files)
+        TemplateCase(files)
     }
 
     fn body(&mut self, depth: usize) -> String {
@@ -85,8 +85,8 @@ impl Generator {
         alternatives.choose(&mut self.random).unwrap()
     }
 
-    fn pick_several(&mut self, table: &'static str, most: usize) -> String {
-        let count = self.random.random_range(0..=most);
+    fn pick_several(&mut self, table: &'static str, max_count: usize) -> String {
+        let count = self.random.random_range(0..=max_count);
         (0..count).map(|_| self.pick(table)).collect()
     }
 
@@ -164,7 +164,7 @@ impl Generator {
         self.operand(kind, depth).replace("nil", "$.absent")
     }
 
-    fn call(&mut self, signature: Signature, depth: usize) -> String {
+    fn call(&mut self, signature: FunctionSignature, depth: usize) -> String {
         let mut arguments = Vec::new();
         let mut kinds = signature.parameters.chars().peekable();
         while let Some(kind) = kinds.next() {
@@ -178,7 +178,7 @@ impl Generator {
         }
         let is_piped = self.random.random_bool(0.3);
         let piped = arguments.pop_if(|_| is_piped).map(|last| last + " | ");
-        let Signature { name, suffix, .. } = signature;
+        let FunctionSignature { name, suffix, .. } = signature;
         format!(
             "{}{name} {}{suffix}",
             piped.unwrap_or_default(),
@@ -196,7 +196,7 @@ impl Generator {
 
     fn operand(&mut self, kind: char, depth: usize) -> String {
         if depth > 0 && "asbnld".contains(kind) && self.random.random_bool(0.6) {
-            let fits = |signature: &&Signature| {
+            let fits = |signature: &&FunctionSignature| {
                 signature.result != "-" && (kind == 'a' || signature.result.starts_with(kind))
             };
             let candidates: Vec<_> = self.signatures.iter().filter(fits).copied().collect();

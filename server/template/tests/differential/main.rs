@@ -10,12 +10,14 @@ mod signatures;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use krakend_template::{Host, Program, RenderOptions, SourceFile, Variable};
+use krakend_template::{
+    RenderOptions, SourceFile, TemplateHost, TemplateProgram, TemplateVariable,
+};
 use krakend_template::{UNSUPPORTED_FUNCTIONS, supported_functions};
 use serde_json::{Value, json};
 
-use generator::Generator;
-use reference::Reference;
+use generator::TemplateGenerator;
+use reference::ReferenceKrakend;
 
 const DEFAULT_CASES: u64 = 5_000;
 const VARIABLES: [(&str, &str); 3] = [
@@ -37,9 +39,9 @@ fn settings() -> BTreeMap<String, Value> {
 }
 
 /// The main file, then the templates. They are named `0.tmpl`, `1.tmpl` and so on.
-struct Case(Vec<String>);
+struct TemplateCase(Vec<String>);
 
-impl Case {
+impl TemplateCase {
     fn files(&self) -> Vec<SourceFile> {
         let files = self.0.iter().enumerate().map(|(index, text)| SourceFile {
             path: format!("{index}.tmpl"),
@@ -49,13 +51,13 @@ impl Case {
     }
 }
 
-enum Outcome {
+enum RenderOutcome {
     Text(String),
     ParseError(String),
     ExecutionError(String),
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for RenderOutcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Text(text) => write!(formatter, "{text:?}"),
@@ -65,7 +67,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-impl Outcome {
+impl RenderOutcome {
     fn agrees_with(&self, go: &Self) -> bool {
         match (self, go) {
             (Self::Text(ours), Self::Text(theirs)) => ours == theirs,
@@ -78,12 +80,12 @@ impl Outcome {
     }
 }
 
-struct FixedHost;
+struct StubTemplateHost;
 
-impl Host for FixedHost {
-    fn variable(&mut self, name: &str) -> Variable {
+impl TemplateHost for StubTemplateHost {
+    fn variable(&mut self, name: &str) -> TemplateVariable {
         let found = VARIABLES.iter().find(|(known, _)| *known == name);
-        Variable::Plain(found.map_or("", |(_, value)| value).to_owned())
+        TemplateVariable::Plain(found.map_or("", |(_, value)| value).to_owned())
     }
 
     fn include(&mut self, name: &str) -> Result<Option<String>, String> {
@@ -91,27 +93,31 @@ impl Host for FixedHost {
     }
 }
 
-fn render(case: &Case) -> Outcome {
+fn render(case: &TemplateCase) -> RenderOutcome {
     let files = case.files();
-    let program = match Program::parse(&files[0], &files[1..]) {
+    let program = match TemplateProgram::parse(&files[0], &files[1..]) {
         Ok(program) => program,
-        Err(error) => return Outcome::ParseError(error.to_string()),
+        Err(error) => return RenderOutcome::ParseError(error.to_string()),
     };
-    match program.render(&settings(), &mut FixedHost, &RenderOptions::default()) {
-        Ok(rendering) => Outcome::Text(rendering.text),
-        Err(error) => Outcome::ExecutionError(error.to_string()),
+    match program.render(
+        &settings(),
+        &mut StubTemplateHost,
+        &RenderOptions::default(),
+    ) {
+        Ok(rendering) => RenderOutcome::Text(rendering.text),
+        Err(error) => RenderOutcome::ExecutionError(error.to_string()),
     }
 }
 
 /// Asserts that both sides agree, and returns the cases that rendered without an error.
-fn compare<'a>(reference: &Reference, cases: &'a [Case]) -> Vec<&'a Case> {
+fn compare<'a>(reference: &ReferenceKrakend, cases: &'a [TemplateCase]) -> Vec<&'a TemplateCase> {
     let mut rendered = Vec::new();
     let mut differences = Vec::new();
     for (case, go) in cases.iter().zip(reference.render(cases)) {
         let ours = render(case);
         if !ours.agrees_with(&go) {
             differences.push(format!("{:?}\n  ours: {ours}\n  Go:   {go}", case.0));
-        } else if matches!(ours, Outcome::Text(_)) {
+        } else if matches!(ours, RenderOutcome::Text(_)) {
             rendered.push(case);
         }
     }
@@ -137,13 +143,13 @@ fn number_from_environment(name: &str) -> Option<u64> {
 
 #[test]
 fn generated_templates_render_as_in_go() {
-    let Some(reference) = Reference::find() else {
+    let Some(reference) = ReferenceKrakend::find() else {
         return;
     };
     let seed = number_from_environment("TEMPLATE_SEED").unwrap_or_else(rand::random);
     println!("TEMPLATE_SEED={seed}");
     let count = number_from_environment("TEMPLATE_CASES").unwrap_or(DEFAULT_CASES);
-    let mut generator = Generator::new(seed);
+    let mut generator = TemplateGenerator::new(seed);
     let cases: Vec<_> = (0..count).map(|_| generator.case()).collect();
     let rendered = compare(&reference, &cases);
     // Agreeing on errors alone would prove little.
@@ -152,7 +158,7 @@ fn generated_templates_render_as_in_go() {
 
 #[test]
 fn edge_cases_render_as_in_go() {
-    let Some(reference) = Reference::find() else {
+    let Some(reference) = ReferenceKrakend::find() else {
         return;
     };
     let lines = include_str!("edge_cases.txt").lines();
@@ -162,14 +168,14 @@ fn edge_cases_render_as_in_go() {
             .replace('␍', "\r")
             .replace('␊', "\n")
             .replace('⍽', "\u{a0}");
-        Case(text.split('␜').map(str::to_owned).collect())
+        TemplateCase(text.split('␜').map(str::to_owned).collect())
     });
     compare(&reference, &cases.collect::<Vec<_>>());
 }
 
 #[test]
 fn every_sprig_function_is_supported_or_refused_by_name() {
-    let Some(reference) = Reference::find() else {
+    let Some(reference) = ReferenceKrakend::find() else {
         return;
     };
     let builtins =

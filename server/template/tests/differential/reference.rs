@@ -6,39 +6,43 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::{Case, Outcome, PARTIAL_NAME, PARTIAL_TEXT, VARIABLES, settings};
+use crate::{PARTIAL_NAME, PARTIAL_TEXT, RenderOutcome, TemplateCase, VARIABLES, settings};
 
-pub struct Reference {
-    program: PathBuf,
+pub struct ReferenceKrakend {
+    binary: PathBuf,
 }
 
-impl Reference {
+impl ReferenceKrakend {
     /// Reports a skip if there is no reference KrakenD. In CI, having no KrakenD is a failure.
     pub fn find() -> Option<Self> {
-        let named = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
+        let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
         let path = std::env::var_os("PATH").unwrap_or_default();
         let on_path = std::env::split_paths(&path).map(|folder| folder.join("krakend"));
-        let Some(program) = named.into_iter().chain(on_path).find(|path| path.is_file()) else {
-            let why = "no KrakenD to compare with; run `cargo xtask setup`, or set KRAKEND_BIN";
+        let Some(binary) = from_env
+            .into_iter()
+            .chain(on_path)
+            .find(|path| path.is_file())
+        else {
+            let reason = "no KrakenD to compare with; run `cargo xtask setup`, or set KRAKEND_BIN";
             assert!(
                 std::env::var_os("CI").is_none_or(|ci| ci != "true"),
-                "{why}"
+                "{reason}"
             );
-            eprintln!("SKIPPED: {why}");
+            eprintln!("SKIPPED: {reason}");
             return None;
         };
-        let probe = Command::new(&program)
+        let probe = Command::new(&binary)
             .arg("render-templates")
             .output()
             .unwrap();
         if !probe.status.success() {
             eprintln!(
                 "SKIPPED: {} has no `render-templates`; build deploy/reference-krakend",
-                program.display()
+                binary.display()
             );
             return None;
         }
-        Some(Self { program })
+        Some(Self { binary })
     }
 
     pub fn function_names(&self) -> Vec<String> {
@@ -46,9 +50,9 @@ impl Reference {
         serde_json::from_value(responses[0]["functions"].clone()).unwrap()
     }
 
-    pub fn render(&self, cases: &[Case]) -> Vec<Outcome> {
+    pub fn render(&self, cases: &[TemplateCase]) -> Vec<RenderOutcome> {
         let settings = settings();
-        let request = |case: &Case| {
+        let request = |case: &TemplateCase| {
             let files = case.files().into_iter();
             let files: Vec<_> = files
                 .map(|file| json!({ "name": file.path, "text": file.text }))
@@ -65,7 +69,7 @@ impl Reference {
         let input = directory.path().join("requests");
         let lines: Vec<_> = requests.iter().map(Value::to_string).collect();
         fs::write(&input, lines.join("\n")).unwrap();
-        let output = Command::new(&self.program)
+        let output = Command::new(&self.binary)
             .arg("render-templates")
             .env_clear()
             .envs(VARIABLES)
@@ -78,9 +82,9 @@ impl Reference {
             .lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect();
-        if let Some(unanswered) = lines.get(responses.len()) {
+        if let Some(failed_request) = lines.get(responses.len()) {
             panic!(
-                "Go stopped at {unanswered}: {:.500}",
+                "Go stopped at {failed_request}: {:.500}",
                 String::from_utf8_lossy(&output.stderr)
             );
         }
@@ -88,9 +92,9 @@ impl Reference {
     }
 }
 
-fn outcome(response: &Value) -> Outcome {
+fn outcome(response: &Value) -> RenderOutcome {
     let field = |name: &str| response[name].as_str().map(str::to_owned);
-    let error = field("parse_error").map(Outcome::ParseError);
-    let error = error.or_else(|| field("error").map(Outcome::ExecutionError));
-    error.unwrap_or_else(|| Outcome::Text(field("text").unwrap()))
+    let error = field("parse_error").map(RenderOutcome::ParseError);
+    let error = error.or_else(|| field("error").map(RenderOutcome::ExecutionError));
+    error.unwrap_or_else(|| RenderOutcome::Text(field("text").unwrap()))
 }

@@ -98,18 +98,18 @@ const TABLE: &[[&str; 4]] = &[
 ];
 
 #[derive(Clone, Copy)]
-pub struct Signature {
+pub struct FunctionSignature {
     pub name: &'static str,
     pub parameters: &'static str,
     pub result: &'static str,
     pub suffix: &'static str,
 }
 
-pub fn all() -> Vec<Signature> {
+pub fn all() -> Vec<FunctionSignature> {
     let rows = TABLE
         .iter()
         .flat_map(|&[names, parameters, result, suffix]| {
-            names.split(' ').map(move |name| Signature {
+            names.split(' ').map(move |name| FunctionSignature {
                 name,
                 parameters,
                 result,

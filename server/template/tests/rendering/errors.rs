@@ -1,7 +1,7 @@
 //! Errors name the file, the line and the cause.
 
 use krakend_template::{
-    ErrorKind, Program, RenderOptions, UNSUPPORTED_FUNCTIONS, supported_functions,
+    RenderOptions, TemplateErrorKind, TemplateProgram, UNSUPPORTED_FUNCTIONS, supported_functions,
 };
 
 use crate::{file, parse, render, run};
@@ -29,7 +29,10 @@ fn a_syntax_error_has_its_line() {
             "{{{{- /* a\r\nb */ -}}}}\r\n{{{{ `\r\n` }}}}{text}"
         ))
         .unwrap_err();
-        assert!(matches!(error.kind, ErrorKind::Syntax(_)), "{error}");
+        assert!(
+            matches!(error.kind, TemplateErrorKind::Syntax(_)),
+            "{error}"
+        );
         assert!(
             error.to_string().starts_with("conf/main.tmpl:4: "),
             "{error}"
@@ -50,7 +53,7 @@ fn an_execution_error_has_the_line_of_the_failing_call() {
 #[test]
 fn comparing_a_setting_with_an_integer_says_what_to_do() {
     let error = render("{{ eq .service.port 8080 }}").unwrap_err();
-    assert!(matches!(error.kind, ErrorKind::Execution(_)));
+    assert!(matches!(error.kind, TemplateErrorKind::Execution(_)));
     assert!(
         error.to_string().contains("convert them with `int`"),
         "{error}"
@@ -64,7 +67,7 @@ fn an_error_names_the_file_that_defines_the_failing_template() {
         "{{ define \"t\" }}\n\n{{ div 1 . }}{{ end }}",
     )];
     let error_of = |text| {
-        let program = Program::parse(&file("main.tmpl", text), &helpers).unwrap();
+        let program = TemplateProgram::parse(&file("main.tmpl", text), &helpers).unwrap();
         run(&program, &RenderOptions::default())
             .unwrap_err()
             .to_string()
@@ -90,7 +93,10 @@ fn an_unsupported_function_is_refused_by_name_even_where_it_never_runs() {
             "\n{{{{ if false }}}}{{{{ {name} }}}}{{{{ end }}}}"
         ))
         .unwrap_err();
-        assert_eq!(error.kind, ErrorKind::UnsupportedFunction(name.to_string()));
+        assert_eq!(
+            error.kind,
+            TemplateErrorKind::UnsupportedFunction(name.to_string())
+        );
         assert_eq!(error.position.line, 2);
     }
 }

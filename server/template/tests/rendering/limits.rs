@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use krakend_template::{ErrorKind, RenderOptions};
+use krakend_template::{RenderOptions, TemplateErrorKind};
 
 use crate::{render, render_with};
 
@@ -12,7 +12,8 @@ const CYCLE: &str = "{{ $d := dict }}{{ $_ := set $d `a` $d }}";
 
 fn assert_limit_with(text: &str, limit: &str, options: &RenderOptions) {
     let error = render_with(&format!("\n{text}"), options).unwrap_err();
-    let is_named = matches!(&error.kind, ErrorKind::Limit(message) if message.contains(limit));
+    let is_named =
+        matches!(&error.kind, TemplateErrorKind::Limit(message) if message.contains(limit));
     assert!(is_named, "{text:.200}: {error}");
     assert_eq!(error.position.to_string(), "conf/main.tmpl:2");
 }
@@ -110,8 +111,9 @@ fn lists_have_a_size_limit() {
 
 #[test]
 fn all_allocations_together_have_a_limit() {
-    let hoard = "{{ $l := list }}{{ range 999 }}{{ $l = repeat 9000000 `a` | append $l }}{{ end }}";
-    assert_limit(hoard, "allocation limit of 256 MiB");
+    let growing_list =
+        "{{ $l := list }}{{ range 999 }}{{ $l = repeat 9000000 `a` | append $l }}{{ end }}";
+    assert_limit(growing_list, "allocation limit of 256 MiB");
     assert_limit(
         &format!("{SHARED_LISTS}{{{{ deepCopy $l }}}}"),
         "allocation limit",

@@ -10,24 +10,25 @@ mod variable_uses;
 use std::collections::BTreeMap;
 
 use krakend_template::{
-    Host, Program, RenderOptions, Rendering, SourceFile, TemplateError, Variable,
+    RenderOptions, RenderOutput, SourceFile, TemplateError, TemplateHost, TemplateProgram,
+    TemplateVariable,
 };
 
 const PASSWORD: &str = "hunter\"2,swordfish";
 const PLACEHOLDER: &str = "@later@";
 
-struct TestHost;
+struct StubTemplateHost;
 
-impl Host for TestHost {
-    fn variable(&mut self, name: &str) -> Variable {
+impl TemplateHost for StubTemplateHost {
+    fn variable(&mut self, name: &str) -> TemplateVariable {
         match name {
-            "PLAIN" => Variable::Plain("plain".to_owned()),
-            "PASSWORD" => Variable::Secret(PASSWORD.to_owned()),
-            "CREDENTIALS" => Variable::Secret(r#"{"login":["admin","s3cret"]}"#.to_owned()),
-            "OVERLAPPING" => Variable::Secret("fishhook".to_owned()),
-            "EMPTY_SECRET" => Variable::Secret(String::new()),
-            "LATER" => Variable::Placeholder(PLACEHOLDER.to_owned()),
-            _ => Variable::Plain(String::new()),
+            "PLAIN" => TemplateVariable::Plain("plain".to_owned()),
+            "PASSWORD" => TemplateVariable::Secret(PASSWORD.to_owned()),
+            "CREDENTIALS" => TemplateVariable::Secret(r#"{"login":["admin","s3cret"]}"#.to_owned()),
+            "OVERLAPPING" => TemplateVariable::Secret("fishhook".to_owned()),
+            "EMPTY_SECRET" => TemplateVariable::Secret(String::new()),
+            "LATER" => TemplateVariable::Placeholder(PLACEHOLDER.to_owned()),
+            _ => TemplateVariable::Plain(String::new()),
         }
     }
 
@@ -46,20 +47,20 @@ fn file(path: &str, text: &str) -> SourceFile {
     }
 }
 
-fn parse(text: &str) -> Result<Program, TemplateError> {
-    Program::parse(&file("conf/main.tmpl", text), &[])
+fn parse(text: &str) -> Result<TemplateProgram, TemplateError> {
+    TemplateProgram::parse(&file("conf/main.tmpl", text), &[])
 }
 
-fn run(program: &Program, options: &RenderOptions) -> Result<Rendering, TemplateError> {
+fn run(program: &TemplateProgram, options: &RenderOptions) -> Result<RenderOutput, TemplateError> {
     let service = serde_json::json!({ "port": 8080, "name": "api" });
     let settings = BTreeMap::from([("service".to_owned(), service)]);
-    program.render(&settings, &mut TestHost, options)
+    program.render(&settings, &mut StubTemplateHost, options)
 }
 
-fn render_with(text: &str, options: &RenderOptions) -> Result<Rendering, TemplateError> {
+fn render_with(text: &str, options: &RenderOptions) -> Result<RenderOutput, TemplateError> {
     run(&parse(text)?, options)
 }
 
-fn render(text: &str) -> Result<Rendering, TemplateError> {
+fn render(text: &str) -> Result<RenderOutput, TemplateError> {
     render_with(text, &RenderOptions::default())
 }

@@ -1,6 +1,6 @@
 //! The static analysis of `env` calls.
 
-use krakend_template::{Program, VariableUse};
+use krakend_template::{TemplateProgram, VariableUse};
 
 use crate::{file, parse};
 
@@ -74,6 +74,8 @@ fn a_name_that_is_not_a_literal_is_reported() {
 fn a_replaced_definition_is_not_analysed() {
     let main = file("main.tmpl", "{{ block `t` . }}{{ env `OLD` }}{{ end }}");
     let templates = [file("t.tmpl", "{{ define `t` }}{{ env `NEW` }}{{ end }}")];
-    let uses = Program::parse(&main, &templates).unwrap().variable_uses();
+    let uses = TemplateProgram::parse(&main, &templates)
+        .unwrap()
+        .variable_uses();
     assert_eq!(uses.named.keys().collect::<Vec<_>>(), ["NEW"]);
 }

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use krakend_bundle::Layout;
-use krakend_document::Format;
+use krakend_bundle::TemplateLayout;
+use krakend_document::ConfigFormat;
 
 use super::layout::has_usual_directories;
 
@@ -34,29 +34,31 @@ pub(super) fn has_commented_actions(main: &str, text: &str) -> bool {
     let mut words = comments
         .flat_map(actions)
         .filter_map(|it| it.split(' ').next());
-    Format::of_path(main) != Format::Json && words.any(|it| STRUCTURAL_WORDS.contains(&it))
+    ConfigFormat::from_path(main) != ConfigFormat::Json
+        && words.any(|it| STRUCTURAL_WORDS.contains(&it))
 }
 
 /// Whether the file can only be a template.
 pub(super) fn is_certainly_template(main: &str, text: &str) -> bool {
-    main.ends_with(".tmpl") || (text.contains("{{") && Format::of_path(main).parse(text).is_err())
+    main.ends_with(".tmpl")
+        || (text.contains("{{") && ConfigFormat::from_path(main).parse(text).is_err())
 }
 
 /// Whether a file that is published without its directory is rendered as a template. Without `FC_ENABLE`, a valid document is
 /// left to the nodes, unless its conversion to JSON changes its actions.
 pub fn is_single_template(main: &str, text: &str) -> bool {
-    let is_escaped =
-        Format::of_path(main) != Format::Json && actions(text).any(|it| it.contains('"'));
+    let is_escaped = ConfigFormat::from_path(main) != ConfigFormat::Json
+        && actions(text).any(|it| it.contains('"'));
     is_certainly_template(main, text)
         || has_commented_actions(main, text)
         || (is_escaped && reads_variables(text))
-        || (Layout::is_enabled() && actions(text).next().is_some())
+        || (TemplateLayout::is_enabled() && actions(text).next().is_some())
 }
 
 /// Whether the main file of a directory is rendered.
 pub fn may_be_template(main: &str, text: &str, dir: &Path) -> bool {
-    let has_sign = Layout::is_enabled()
-        || Layout::from_environment("") != Layout::default()
+    let has_sign = TemplateLayout::is_enabled()
+        || TemplateLayout::from_environment("") != TemplateLayout::default()
         || has_usual_directories(dir)
         || reads_variables(text)
         || has_commented_actions(main, text);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use krakend_bundle::files::join;
-use krakend_bundle::{GapKind, Preview, Previewer, is_secret_variable};
+use krakend_bundle::{MissingInputKind, TemplatePreview, TemplatePreviewer, is_secret_variable};
 
 use super::TemplateRequest;
 use crate::configuration::source::listed;
@@ -15,21 +15,24 @@ const MAX_LISTED: usize = 10;
 
 /// Returns the gaps as warnings if the publisher allows them.
 pub fn judge(
-    preview: &Preview,
-    previewer: &Previewer<'_>,
+    preview: &TemplatePreview,
+    previewer: &TemplatePreviewer<'_>,
     request: &TemplateRequest<'_>,
 ) -> anyhow::Result<Vec<String>> {
-    let gaps = preview.gaps.iter().take(MAX_LISTED);
-    if request.allows_gaps || preview.gaps.is_empty() {
+    let gaps = preview.missing_inputs.iter().take(MAX_LISTED);
+    if request.allows_gaps || preview.missing_inputs.is_empty() {
         return Ok(gaps.map(|gap| format!("warning: {gap}")).collect());
     }
     let mut lines: Vec<String> = gaps.map(ToString::to_string).collect();
-    if preview.gaps.len() > MAX_LISTED {
-        lines.push(format!("and {} more", preview.gaps.len() - MAX_LISTED));
+    if preview.missing_inputs.len() > MAX_LISTED {
+        lines.push(format!(
+            "and {} more",
+            preview.missing_inputs.len() - MAX_LISTED
+        ));
     }
-    let kinds = preview.gaps.iter().map(|gap| &gap.kind);
+    let kinds = preview.missing_inputs.iter().map(|gap| &gap.kind);
     lines.extend(hints(kinds, request.dir));
-    let computed = previewer.computed().into_iter();
+    let computed = previewer.computed_variables().into_iter();
     let (secrets, unknown): (Vec<_>, Vec<_>) = computed
         .filter(|it| !previewer.known().contains_key(*it))
         .partition(|it| is_secret_variable(it));
@@ -53,16 +56,16 @@ pub fn judge(
 }
 
 /// Names the directories below `dir` that have the missing files.
-fn hints<'k>(kinds: impl Iterator<Item = &'k GapKind>, dir: &Path) -> BTreeSet<String> {
+fn hints<'k>(kinds: impl Iterator<Item = &'k MissingInputKind>, dir: &Path) -> BTreeSet<String> {
     let all = listed(dir, ".").unwrap_or_default();
-    let hint = |kind: &GapKind| {
+    let hint = |kind: &MissingInputKind| {
         let (variable, file) = match kind {
-            GapKind::Include { name, .. } => ("FC_PARTIALS", join("/", name)),
-            GapKind::Settings { name } => ("FC_SETTINGS", format!("/{name}.json")),
-            GapKind::Template { path } => {
+            MissingInputKind::Include { name, .. } => ("FC_PARTIALS", join("/", name)),
+            MissingInputKind::Settings { name } => ("FC_SETTINGS", format!("/{name}.json")),
+            MissingInputKind::Template { path } => {
                 return Some(format!("set FC_TEMPLATES={}", join(path, "..")));
             }
-            GapKind::Value => return None,
+            MissingInputKind::Value => return None,
         };
         let dirs = all.iter().filter_map(|path| path.strip_suffix(&file));
         let choices: Vec<_> = dirs

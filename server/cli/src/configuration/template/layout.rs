@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::Context;
 use krakend_bundle::files::{FileSource, PublishedDirectory, join};
-use krakend_bundle::{Flexible, FlexibleError, Layout, TemplateRecord};
-use krakend_document::Format;
+use krakend_bundle::{FlexibleConfig, FlexibleConfigError, TemplateLayout, TemplateRecord};
+use krakend_document::ConfigFormat;
 
 const SETTINGS: &str = "settings";
 const PARTIALS: &str = "partials";
@@ -17,7 +17,7 @@ pub fn has_usual_directories(dir: &Path) -> bool {
 }
 
 /// The layout that `config export --dir` wrote into `dir`, if any.
-pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<Layout>> {
+pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<TemplateLayout>> {
     let path = dir.join(TemplateRecord::FILE);
     if !path.exists() {
         return Ok(None);
@@ -27,7 +27,7 @@ pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<Layout>> {
 }
 
 /// Refuses a variable that leads out of an export: it is most likely left from the checkout, whose files would replace the edited ones.
-pub fn require_own_directories(dir: &Path, given: &Layout) -> anyhow::Result<()> {
+pub fn require_own_directories(dir: &Path, given: &TemplateLayout) -> anyhow::Result<()> {
     let Some(recorded) = recorded_layout(dir)? else {
         return Ok(());
     };
@@ -51,9 +51,13 @@ pub fn require_own_directories(dir: &Path, given: &Layout) -> anyhow::Result<()>
 }
 
 /// Loads the template whose main file `main` holds `text`.
-pub fn load(files: &PublishedDirectory, main: &str, text: &str) -> Result<Flexible, FlexibleError> {
+pub fn load(
+    files: &PublishedDirectory,
+    main: &str,
+    text: &str,
+) -> Result<FlexibleConfig, FlexibleConfigError> {
     let dir = files.0.as_path();
-    let given = Layout::from_environment(main);
+    let given = TemplateLayout::from_environment(main);
     // A record that cannot be read has been reported when the main file was chosen.
     let recorded = recorded_layout(dir).ok().flatten();
     let guesses_partials = recorded.is_none() && given.partials.is_none();
@@ -65,7 +69,7 @@ pub fn load(files: &PublishedDirectory, main: &str, text: &str) -> Result<Flexib
             .list(dir)
             .is_ok_and(|names| !names.iter().any(|it| it.ends_with(suffix)))
     };
-    let layout = Layout {
+    let layout = TemplateLayout {
         main: main.to_owned(),
         settings: pick(given.settings, fallback.settings).filter(|it| !lacks(it, ".json")),
         partials: pick(given.partials, fallback.partials),
@@ -74,7 +78,7 @@ pub fn load(files: &PublishedDirectory, main: &str, text: &str) -> Result<Flexib
             .output
             .map_or(fallback.output, |it| output_name(&it, main)),
     };
-    let flexible = Flexible::load(&layout, text, files)?;
+    let flexible = FlexibleConfig::load(&layout, text, files)?;
     // Without FC_PARTIALS, KrakenD includes from its working directory.
     let names = flexible.literal_includes();
     let found = |below: &str| {
@@ -86,20 +90,20 @@ pub fn load(files: &PublishedDirectory, main: &str, text: &str) -> Result<Flexib
     match &layout.partials {
         Some(guess) if guesses_partials && found("") > found(guess) => {
             let partials = None;
-            Flexible::load(&Layout { partials, ..layout }, text, files)
+            FlexibleConfig::load(&TemplateLayout { partials, ..layout }, text, files)
         }
         _ => Ok(flexible),
     }
 }
 
 /// Directories with the usual names, in the published directory or beside the main file.
-fn usual_layout(dir: &Path, main: &str) -> Layout {
+fn usual_layout(dir: &Path, main: &str) -> TemplateLayout {
     let beside_main = join(main, "..");
     let find = |name: &str| {
         let mut paths = [name.to_owned(), join(&beside_main, name)].into_iter();
         paths.find(|path| dir.join(path).is_dir())
     };
-    Layout {
+    TemplateLayout {
         main: main.to_owned(),
         settings: find(SETTINGS),
         partials: find(PARTIALS),
@@ -110,8 +114,8 @@ fn usual_layout(dir: &Path, main: &str) -> Layout {
 
 /// Only `FC_OUT`'s format matters to a version; its path differs from machine to machine.
 fn output_name(path: &str, main: &str) -> Option<String> {
-    let format = Format::of_path(path);
-    (format != Format::of_path(main)).then(|| format!("krakend.{format}").to_lowercase())
+    let format = ConfigFormat::from_path(path);
+    (format != ConfigFormat::from_path(main)).then(|| format!("krakend.{format}").to_lowercase())
 }
 
 /// A directory that a variable names, relative to `dir`. It may be given relative to `dir`, relative to where the command runs, or
@@ -179,9 +183,9 @@ mod tests {
             )
             .expect("written");
             let settings = Some(home.path().join(below).display().to_string());
-            let given = Layout {
+            let given = TemplateLayout {
                 settings,
-                ..Layout::default()
+                ..TemplateLayout::default()
             };
             assert_eq!(require_own_directories(&export, &given).is_ok(), is_allowed);
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use krakend_bundle::{for_each_file, has_reference, inside, replace_references};
+use krakend_bundle::{bundle_relative_path, for_each_file, has_reference, replace_references};
 use serde_json::Value;
 
 use crate::configuration::source::{listed, locate};
@@ -69,7 +69,7 @@ fn matching_paths(dir: &Path, pattern: &str, is_key_set: bool) -> Vec<String> {
     };
     let suffix = pattern.rsplit(ACTION).next().unwrap_or_default();
     let parent = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
-    let below = inside(parent).unwrap_or_else(|| ".".to_owned());
+    let below = bundle_relative_path(parent).unwrap_or_else(|| ".".to_owned());
     let names = listed(dir, &below).unwrap_or_default();
     let spelt = names
         .iter()

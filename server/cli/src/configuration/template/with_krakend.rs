@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use krakend_api as api;
 use krakend_bundle::files::stored_name;
-use krakend_bundle::krakend::{Template, find_krakend};
-use krakend_bundle::{Flexible, Preview, Previewer};
+use krakend_bundle::krakend::{SelfContainedTemplate, find_krakend};
+use krakend_bundle::{FlexibleConfig, TemplatePreview, TemplatePreviewer};
 
 use super::TemplateRequest;
 use crate::{client::Ask, commands::encode};
@@ -19,10 +19,10 @@ const RENDERS_ONCE: &str = "a real KrakenD could render it, but only once for al
 /// Returns the result, and which KrakenD rendered it.
 pub async fn render(
     request: &TemplateRequest<'_>,
-    flexible: &Flexible,
-    previewer: &Previewer<'_>,
+    flexible: &FlexibleConfig,
+    previewer: &TemplatePreviewer<'_>,
     sources: &BTreeMap<String, String>,
-) -> anyhow::Result<(Preview, String)> {
+) -> anyhow::Result<(TemplatePreview, String)> {
     ensure!(
         previewer.knows_all_computed(),
         "{RENDERS_ONCE}: give each variable that the template computes with as --var NAME=VALUE, and compute no names"
@@ -41,7 +41,7 @@ pub async fn render(
     }
     let layout = flexible.layout();
     let stored = |dir: &Option<String>| dir.as_deref().and_then(stored_name);
-    let template = Template {
+    let template = SelfContainedTemplate {
         main: layout.main.clone(),
         settings: stored(&layout.settings),
         partials: stored(&layout.partials),
@@ -71,6 +71,6 @@ pub async fn render(
     let mut preview = previewer.finish(&text)?.with_context(|| {
         format!("{RENDERS_ONCE}, so variables may stand only in values, not in keys or unquoted in lists")
     })?;
-    preview.gaps = previewer.missing_inputs();
+    preview.missing_inputs = previewer.missing_inputs();
     Ok((preview, by))
 }

@@ -1,6 +1,6 @@
 //! What differs between syntax versions 3 and 4, and values that still hold a template.
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 
 use super::*;
 use crate::layers::{log_prefix, proxy};
@@ -14,7 +14,10 @@ fn versions_3_and_4_are_read_and_name_their_endpoints_in_logs() {
     let config = parse(in_version_4(GOOD).as_bytes(), Strictness::Strict)
         .unwrap()
         .0;
-    assert_eq!((good().syntax, config.syntax), (Syntax::V3, Syntax::V4));
+    assert_eq!(
+        (good().syntax, config.syntax),
+        (SyntaxVersion::V3, SyntaxVersion::V4)
+    );
     assert_eq!(log_prefix(&good().endpoints[1]), "[ENDPOINT: /users/:id]");
     assert_eq!(
         log_prefix(&config.endpoints[1]),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use krakend_document::Syntax;
+use krakend_document::SyntaxVersion;
 use serde_json::{Map, Value};
 
 use super::denied::Denied;
@@ -34,9 +34,9 @@ impl ClaimPath {
     }
 
     /// The path as a document of this syntax version means it.
-    pub fn in_syntax(self, syntax: Syntax) -> Self {
+    pub fn in_syntax(self, syntax: SyntaxVersion) -> Self {
         ClaimPath {
-            has_selectors: syntax == Syntax::V4,
+            has_selectors: syntax == SyntaxVersion::V4,
             ..self
         }
     }

@@ -275,7 +275,7 @@ fn options_that_do_not_do_what_was_meant_are_told() {
 
 #[test]
 fn claim_paths_of_version_4_take_indexes_and_wildcards_that_match_one_value() {
-    use krakend_document::Syntax;
+    use krakend_document::SyntaxVersion;
 
     let claims = json!({"groups": [{"name": "a"}, {"name": "b", "role": "admin"}], "app": {"0": {"id": "x"}}});
     let claims = claims.as_object().unwrap();
@@ -288,7 +288,7 @@ fn claim_paths_of_version_4_take_indexes_and_wildcards_that_match_one_value() {
         ("app.0.id", Some("x"), Some("x")),
     ] {
         let found = |syntax| value(claims, &ClaimPath::nested(path).in_syntax(syntax));
-        assert_eq!(found(Syntax::V3).as_deref(), in_3, "{path}");
-        assert_eq!(found(Syntax::V4).as_deref(), in_4, "{path}");
+        assert_eq!(found(SyntaxVersion::V3).as_deref(), in_3, "{path}");
+        assert_eq!(found(SyntaxVersion::V4).as_deref(), in_4, "{path}");
     }
 }

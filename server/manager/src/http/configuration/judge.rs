@@ -1,7 +1,7 @@
 //! What a document is judged by, before it is published.
 
 use axum::{body::Bytes, http::HeaderMap};
-use krakend_bundle::{has_reference, is_undecided};
+use krakend_bundle::{depends_on_node_values, has_reference};
 use krakend_domain::{ClusterState, Digest, FleetName, GatewayKind, NodeState};
 use krakend_gateway::{Finding, Report, Severity, Strictness};
 use serde_json::Value;
@@ -73,7 +73,8 @@ fn examine_unfinished(
     };
     let (mut report, value) = krakend_gateway::examine_before_krakend(body, strictness);
     if let Some(root) = &value {
-        let stands = |it: &Finding| !is_undecided(root, &it.pointer, it.code, is_filled_in);
+        let stands =
+            |it: &Finding| !depends_on_node_values(root, &it.pointer, it.code, is_filled_in);
         report.findings.retain(stands);
         report.summary.retain(|kind| stands(&kind.first));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use krakend_document::{Target, Translation, translate};
+use krakend_document::{TranslationReport, TranslationTarget, translate};
 use krakend_gateway::{ClientIpRules, as_krakend_reads};
 use krakend_redact::without_secrets;
 use serde_json::{Map, Value};
@@ -71,13 +71,18 @@ impl Document {
     }
 
     /// The same configuration in the syntax of this KrakenD release.
-    pub(super) fn translated_for(&self, release: &str) -> Result<(Self, Translation), Refusal> {
+    pub(super) fn translated_for(
+        &self,
+        release: &str,
+    ) -> Result<(Self, TranslationReport), Refusal> {
         let mut root = Value::Object(self.root.clone());
         let translation =
-            translate(&mut root, Target::of_release(release)).map_err(|error| Refusal {
-                text: format!(
-                    "the configuration cannot be translated for KrakenD {release}: {error}"
-                ),
+            translate(&mut root, TranslationTarget::from_release(release)).map_err(|error| {
+                Refusal {
+                    text: format!(
+                        "the configuration cannot be translated for KrakenD {release}: {error}"
+                    ),
+                }
             })?;
         let root = root.as_object_mut().map(std::mem::take).unwrap_or_default();
         Ok((Self { root }, translation))

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use krakend_bundle::Spec;
+use krakend_bundle::TestSpec;
 use krakend_gateway::RouteTable;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
@@ -111,7 +111,7 @@ impl Launcher {
     pub(crate) async fn try_specs(
         &self,
         document: &Document,
-        specs: &[(String, Spec)],
+        specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
         let live = self
             .run(None, &document.for_trial(), LastLines::of_trial)

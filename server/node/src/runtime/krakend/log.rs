@@ -102,10 +102,10 @@ fn finish_line(line: &mut Vec<u8>, pid: u32, last: &LastLines) {
 
 fn emit(pid: u32, line: &str) {
     match level(line) {
-        Level::ERROR => tracing::error!(target: krakend_log::FOREIGN, pid, "{line}"),
-        Level::WARN => tracing::warn!(target: krakend_log::FOREIGN, pid, "{line}"),
-        Level::DEBUG => tracing::debug!(target: krakend_log::FOREIGN, pid, "{line}"),
-        _ => tracing::info!(target: krakend_log::FOREIGN, pid, "{line}"),
+        Level::ERROR => tracing::error!(target: krakend_log::GATEWAY_OUTPUT_TARGET, pid, "{line}"),
+        Level::WARN => tracing::warn!(target: krakend_log::GATEWAY_OUTPUT_TARGET, pid, "{line}"),
+        Level::DEBUG => tracing::debug!(target: krakend_log::GATEWAY_OUTPUT_TARGET, pid, "{line}"),
+        _ => tracing::info!(target: krakend_log::GATEWAY_OUTPUT_TARGET, pid, "{line}"),
     }
 }
 

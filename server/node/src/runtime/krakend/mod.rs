@@ -28,8 +28,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use krakend_bundle::Spec;
-use krakend_document::{Syntax, shorten_namespaces};
+use krakend_bundle::TestSpec;
+use krakend_document::{SyntaxVersion, shorten_namespaces};
 use krakend_gateway::{Engine, Statistics, Strictness, parse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -131,7 +131,7 @@ impl Krakend {
     pub(crate) async fn try_specs(
         &self,
         document: &[u8],
-        specs: &[(String, Spec)],
+        specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
         self.supervisor
             .launcher
@@ -191,10 +191,10 @@ impl Krakend {
             serde_json::from_slice(source).map_err(|error| error.to_string())?;
         // An edit below a short name must not end up beside the long name that it was translated from.
         let syntaxes = [
-            Syntax::of_document(&source),
-            Some(Syntax::of_release(&live.version)),
+            SyntaxVersion::from_document(&source),
+            Some(SyntaxVersion::from_release(&live.version)),
         ];
-        if syntaxes.contains(&Some(Syntax::V4)) {
+        if syntaxes.contains(&Some(SyntaxVersion::V4)) {
             shorten_namespaces(&mut source);
         }
         render::unrender(&found, &live.rendered, source.to_string().as_bytes())

@@ -10,24 +10,24 @@ use std::{
 use rustix::fs::Mode;
 
 /// Of everybody but the owner.
-const OTHERS: u32 = 0o077;
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
 /// From now on whatever this process makes is its account's alone, also what libraries make, which do not ask.
-pub fn by_default() {
-    rustix::process::umask(Mode::from_raw_mode(OTHERS));
+pub fn set_umask() {
+    rustix::process::umask(Mode::from_raw_mode(GROUP_AND_OTHER_BITS));
 }
 
 /// Makes a directory that only this account reads, and those above it as usual. One that exists stays as it is.
 ///
 /// # Errors
 /// It cannot be made.
-pub fn make_dir(path: &Path) -> io::Result<()> {
+pub fn create_dir(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-        made => made,
+        result => result,
     }
 }
 
@@ -36,8 +36,8 @@ pub fn make_dir(path: &Path) -> io::Result<()> {
 /// # Errors
 /// It cannot be made, or is there.
 pub fn create_new(path: &Path) -> io::Result<File> {
-    let mut new = File::options();
-    new.write(true).create_new(true).mode(0o600).open(path)
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// Takes from everybody else what they may do with the files of a data directory. `ours` names these; one that ends with `*` is a
@@ -46,25 +46,25 @@ pub fn create_new(path: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// The first that came up; the rest was done all the same.
-pub fn mend(dir: &Path, ours: &[&str]) -> io::Result<()> {
+pub fn restrict_permissions(dir: &Path, own_names: &[&str]) -> io::Result<()> {
     let mut result = Ok(());
-    let mut shared = false;
+    let mut has_foreign_entries = false;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        let is_ours = ours.iter().any(|it| match it.strip_suffix('*') {
-            Some(beginning) => name.starts_with(beginning),
+        let is_ours = own_names.iter().any(|it| match it.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
             None => name == **it,
         });
         match is_ours {
-            true => result = result.and(close(&entry.path())),
-            false => shared = true,
+            true => result = result.and(restrict_recursively(&entry.path())),
+            false => has_foreign_entries = true,
         }
     }
-    match shared {
+    match has_foreign_entries {
         true => result,
-        false => result.and(close_one(dir).or_else(|error| {
+        false => result.and(restrict_path(dir).or_else(|error| {
             // The root of a mounted volume belongs to another account, which lets this one in by its group.
             if error.kind() == io::ErrorKind::PermissionDenied {
                 Ok(())
@@ -76,28 +76,31 @@ pub fn mend(dir: &Path, ours: &[&str]) -> io::Result<()> {
 }
 
 /// With everything below. What a link leads to is not ours to close.
-fn close(path: &Path) -> io::Result<()> {
-    let mut result = close_one(path);
+fn restrict_recursively(path: &Path) -> io::Result<()> {
+    let mut result = restrict_path(path);
     if path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
         for entry in fs::read_dir(path)? {
-            result = result.and(close(&entry?.path()));
+            result = result.and(restrict_recursively(&entry?.path()));
         }
     }
     result
 }
 
-fn close_one(path: &Path) -> io::Result<()> {
-    let kept = match path.symlink_metadata() {
-        Ok(kept) => kept,
+fn restrict_path(path: &Path) -> io::Result<()> {
+    let metadata = match path.symlink_metadata() {
+        Ok(metadata) => metadata,
         // Another thread cleans up.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
-    let mode = kept.permissions().mode();
-    if kept.is_symlink() || mode & OTHERS == 0 {
+    let mode = metadata.permissions().mode();
+    if metadata.is_symlink() || mode & GROUP_AND_OTHER_BITS == 0 {
         return Ok(());
     }
-    fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHERS))
+    fs::set_permissions(
+        path,
+        fs::Permissions::from_mode(mode & !GROUP_AND_OTHER_BITS),
+    )
 }
 
 #[cfg(test)]
@@ -107,12 +110,12 @@ mod tests {
     use super::*;
 
     fn mode(path: &Path) -> u32 {
-        let kept = fs::metadata(path).expect("it is there");
-        kept.permissions().mode() & 0o777
+        let metadata = fs::metadata(path).expect("it is there");
+        metadata.permissions().mode() & 0o777
     }
 
     /// A directory as an earlier version made it.
-    fn open_to_all() -> (tempfile::TempDir, PathBuf) {
+    fn world_readable_dir() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
         let deep = data.join("log/wal");
@@ -128,9 +131,9 @@ mod tests {
     }
 
     #[test]
-    fn what_others_could_read_is_closed_at_every_depth() {
-        let (_dir, data) = open_to_all();
-        mend(&data, &["log", "damaged-*"]).expect("mended");
+    fn permissions_are_restricted_at_every_depth() {
+        let (_dir, data) = world_readable_dir();
+        restrict_permissions(&data, &["log", "damaged-*"]).expect("mended");
         for (path, expected) in [
             ("", 0o700),
             ("log", 0o700),
@@ -143,28 +146,28 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_holds_something_else_stays_open_and_so_does_that() {
-        let (dir, data) = open_to_all();
-        let theirs = dir.path().join("theirs");
-        fs::write(&theirs, "").expect("written");
-        fs::set_permissions(&theirs, fs::Permissions::from_mode(0o644)).expect("set");
-        symlink(&theirs, data.join("log/link")).expect("a link");
-        mend(&data, &["log"]).expect("mended");
+    fn foreign_files_and_their_directory_keep_their_permissions() {
+        let (dir, data) = world_readable_dir();
+        let foreign_file = dir.path().join("theirs");
+        fs::write(&foreign_file, "").expect("written");
+        fs::set_permissions(&foreign_file, fs::Permissions::from_mode(0o644)).expect("set");
+        symlink(&foreign_file, data.join("log/link")).expect("a link");
+        restrict_permissions(&data, &["log"]).expect("mended");
         assert_eq!(mode(&data), 0o755);
         assert_eq!(mode(&data.join("log")), 0o700);
-        assert_eq!(mode(&theirs), 0o644, "behind a link");
+        assert_eq!(mode(&foreign_file), 0o644, "behind a link");
     }
 
     #[test]
-    fn a_new_directory_is_closed_and_those_above_it_are_as_usual() {
+    fn a_new_directory_is_private_and_its_parents_get_default_permissions() {
         let dir = tempfile::tempdir().expect("a directory");
         let new = dir.path().join("above/new");
-        make_dir(&new).expect("made");
-        make_dir(&new).expect("there");
+        create_dir(&new).expect("made");
+        create_dir(&new).expect("there");
         assert_eq!(mode(&new), 0o700);
         assert_ne!(mode(&dir.path().join("above")) & 0o055, 0);
-        assert!(make_dir(&new.join("file/below")).is_ok());
+        assert!(create_dir(&new.join("file/below")).is_ok());
         fs::write(new.join("taken"), "").expect("written");
-        assert!(make_dir(&new.join("taken")).is_err());
+        assert!(create_dir(&new.join("taken")).is_err());
     }
 }

@@ -22,13 +22,13 @@ pub enum SettingsError {
 
 /// All that was found wrong, one on each line. A program ends with 78.
 #[derive(Debug, thiserror::Error)]
-pub struct WrongSettings(pub Vec<SettingsError>);
+pub struct InvalidSettingsError(pub Vec<SettingsError>);
 
-impl fmt::Display for WrongSettings {
+impl fmt::Display for InvalidSettingsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, error) in self.0.iter().enumerate() {
-            let line_end = if at > 0 { "\n" } else { "" };
-            write!(f, "{line_end}{error}")?;
+        for (index, error) in self.0.iter().enumerate() {
+            let separator = if index > 0 { "\n" } else { "" };
+            write!(f, "{separator}{error}")?;
         }
         Ok(())
     }
@@ -36,16 +36,16 @@ impl fmt::Display for WrongSettings {
 
 /// What came up while settings were read. Reading goes on behind an error, so that all are told at once.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct SettingsDiagnostics {
     pub errors: Vec<SettingsError>,
     /// Nothing to stop for.
     pub warnings: Vec<String>,
 }
 
-impl Found {
+impl SettingsDiagnostics {
     /// A value, or what stands in for one that cannot hold.
-    pub fn take<T: Default>(&mut self, resolved: Result<T, SettingsError>) -> T {
-        resolved.unwrap_or_else(|error| {
+    pub fn value_or_default<T: Default>(&mut self, result: Result<T, SettingsError>) -> T {
+        result.unwrap_or_else(|error| {
             self.errors.push(error);
             T::default()
         })
@@ -55,10 +55,10 @@ impl Found {
     ///
     /// # Errors
     /// All that is.
-    pub fn finish<T>(self, settings: T) -> Result<T, WrongSettings> {
+    pub fn finish<T>(self, settings: T) -> Result<T, InvalidSettingsError> {
         match self.errors.is_empty() {
             true => Ok(settings),
-            false => Err(WrongSettings(self.errors)),
+            false => Err(InvalidSettingsError(self.errors)),
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Findings about a name, which no value changes.
-const ABOUT_NAMES: [&str; 6] = [
+const NAME_FINDING_CODES: [&str; 6] = [
     "unknown-key",
     "unknown-option",
     "unknown-namespace",
@@ -13,19 +13,19 @@ const ABOUT_NAMES: [&str; 6] = [
 ];
 
 /// Whether the finding with this `code` at `pointer` may disappear once the strings that `is_filled_in` accepts have their values.
-pub fn is_undecided(
+pub fn depends_on_node_values(
     root: &Value,
     pointer: &str,
     code: &str,
     is_filled_in: &dyn Fn(&str) -> bool,
 ) -> bool {
-    if ABOUT_NAMES.contains(&code) {
+    if NAME_FINDING_CODES.contains(&code) {
         return false;
     }
-    let is_open = |value: &Value| value.as_str().is_some_and(is_filled_in);
+    let is_unresolved = |value: &Value| value.as_str().is_some_and(is_filled_in);
     let is_own_value = match root.pointer(pointer) {
-        Some(Value::Array(items)) => items.iter().any(is_open),
-        value => value.is_some_and(is_open),
+        Some(Value::Array(items)) => items.iter().any(is_unresolved),
+        value => value.is_some_and(is_unresolved),
     };
     // One option of the wrong type makes a whole namespace unreadable, with findings on its other options.
     let is_untyped = |text: &str| text.starts_with("${json:") && is_filled_in(text);
@@ -35,8 +35,8 @@ pub fn is_undecided(
 
 /// The pointer of the `extra_config` member that `pointer` is in.
 fn namespace_pointer(pointer: &str) -> Option<&str> {
-    const HOLDER: &str = "/extra_config/";
-    let start = pointer.find(HOLDER)? + HOLDER.len();
+    const EXTRA_CONFIG: &str = "/extra_config/";
+    let start = pointer.find(EXTRA_CONFIG)? + EXTRA_CONFIG.len();
     let length = pointer[start..].find('/');
     Some(length.map_or(pointer, |length| &pointer[..start + length]))
 }
@@ -79,8 +79,8 @@ mod tests {
                 false,
             ),
         ] {
-            let undecided = is_undecided(&root, pointer, code, &has_reference);
-            assert_eq!(undecided, expected, "{pointer}");
+            let depends = depends_on_node_values(&root, pointer, code, &has_reference);
+            assert_eq!(depends, expected, "{pointer}");
         }
     }
 }

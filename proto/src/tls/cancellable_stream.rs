@@ -15,14 +15,14 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// A connection that breaks when the server stops, or no longer trusts who is at its other end. Without this the
 /// others would go on talking to a manager that has stopped, for as long as its process lives.
-pub struct Closing {
+pub struct CancellableStream {
     io: TcpStream,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Tells whoever follows this connection that it is gone.
-    _gone: DropGuard,
+    _cancel_on_drop: DropGuard,
 }
 
-impl fmt::Debug for Closing {
+impl fmt::Debug for CancellableStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Closing")
             .field("io", &self.io)
@@ -30,18 +30,18 @@ impl fmt::Debug for Closing {
     }
 }
 
-impl Closing {
+impl CancellableStream {
     /// Breaks with `stop`, which also is cancelled when the connection ends by itself.
     pub fn new(io: TcpStream, stop: CancellationToken) -> Self {
         Self {
             io,
             stopped: Box::pin(stop.clone().cancelled_owned()),
-            _gone: stop.drop_guard(),
+            _cancel_on_drop: stop.drop_guard(),
         }
     }
 }
 
-impl Connected for Closing {
+impl Connected for CancellableStream {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
@@ -49,7 +49,7 @@ impl Connected for Closing {
     }
 }
 
-impl AsyncRead for Closing {
+impl AsyncRead for CancellableStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -63,7 +63,7 @@ impl AsyncRead for Closing {
     }
 }
 
-impl AsyncWrite for Closing {
+impl AsyncWrite for CancellableStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

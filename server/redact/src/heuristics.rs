@@ -1,7 +1,7 @@
 //! What generated keys look like, whatever they are called: their letters do not follow each other as they do in words.
 
 /// Which letters often follow `a`, `b` and so on: 97 of 100 pairs in English and technical texts.
-const FOLLOWS: [&str; 26] = [
+const COMMON_SUCCESSORS: [&str; 26] = [
     "bcdfgiklmnprstuvy",
     "aeiloruy",
     "acehiklorstu",
@@ -30,28 +30,28 @@ const FOLLOWS: [&str; 26] = [
     "e",
 ];
 /// Shorter ones are too near to names such as `eu-west-1_aB3xYz`.
-const LEAST_RANDOM: usize = 20;
+const MIN_RANDOM_LENGTH: usize = 20;
 /// Of 100 letters so many pairs do not belong together. Random texts have 50 to 70, names fewer than 20.
 const RANDOM_PERCENT: usize = 35;
 /// The same where a name tells that there may be a secret.
-const ODD_PERCENT: usize = 15;
-const LEAST_ODD: usize = 6;
+const SUSPICIOUS_PERCENT: usize = 15;
+const MIN_SUSPICIOUS_LENGTH: usize = 6;
 /// Half as long are ids of traces and such.
-const LEAST_HEXADECIMAL: usize = 32;
+const MIN_HEX_KEY_LENGTH: usize = 32;
 /// Lengths of the parts of a UUID, which names things.
-const UUID: [usize; 5] = [8, 4, 4, 4, 12];
+const UUID_GROUP_LENGTHS: [usize; 5] = [8, 4, 4, 4, 12];
 
 /// Pairs of neighbours that no word has: rare pairs of letters, and a digit beside a letter.
-fn breaks(text: &str) -> usize {
+fn count_rare_pairs(text: &str) -> usize {
     let pairs = text.as_bytes().windows(2);
-    pairs.filter(|pair| is_break(pair[0], pair[1])).count()
+    pairs.filter(|pair| is_rare_pair(pair[0], pair[1])).count()
 }
 
-fn is_break(first: u8, second: u8) -> bool {
+fn is_rare_pair(first: u8, second: u8) -> bool {
     match (first.is_ascii_alphabetic(), second.is_ascii_alphabetic()) {
         (true, true) => {
             let row = usize::from(first.to_ascii_lowercase() - b'a');
-            !FOLLOWS[row]
+            !COMMON_SUCCESSORS[row]
                 .as_bytes()
                 .contains(&second.to_ascii_lowercase())
         }
@@ -63,35 +63,37 @@ fn is_break(first: u8, second: u8) -> bool {
 
 /// Whether somebody's generator made it. Hexadecimal digits are told by [`is_hexadecimal`] alone.
 pub fn is_random(word: &str) -> bool {
-    word.len() >= LEAST_RANDOM
-        && breaks(word) * 100 >= word.len() * RANDOM_PERCENT
+    word.len() >= MIN_RANDOM_LENGTH
+        && count_rare_pairs(word) * 100 >= word.len() * RANDOM_PERCENT
         && !is_uuid(word)
         && !word.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 /// A key of 16 bytes or more, or a digest.
-pub fn is_hexadecimal(word: &str) -> bool {
-    word.len() >= LEAST_HEXADECIMAL
+pub fn is_hex_key(word: &str) -> bool {
+    word.len() >= MIN_HEX_KEY_LENGTH
         && word.bytes().all(|it| it.is_ascii_hexdigit())
         && word.bytes().any(|it| it.is_ascii_digit())
         && word.bytes().any(|it| it.is_ascii_alphabetic())
 }
 
 /// Whether it is no word, name or number, also where it is short.
-pub fn is_odd(word: &str) -> bool {
-    let breaks = breaks(word);
-    word.len() >= LEAST_ODD && breaks >= 2 && breaks * 100 >= word.len() * ODD_PERCENT
+pub fn is_suspicious(word: &str) -> bool {
+    let rare_pairs = count_rare_pairs(word);
+    word.len() >= MIN_SUSPICIOUS_LENGTH
+        && rare_pairs >= 2
+        && rare_pairs * 100 >= word.len() * SUSPICIOUS_PERCENT
 }
 
 fn is_uuid(word: &str) -> bool {
     let parts = word.split('-').map(str::len);
-    parts.eq(UUID) && word.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
+    parts.eq(UUID_GROUP_LENGTHS) && word.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
 }
 
 /// A value that somebody fills in later: `$PASSWORD`, `${PASSWORD}`, `${secret:password}`, `{{ .password }}`.
 pub fn is_reference(value: &str) -> bool {
     let value = value.trim();
-    let name = |text: &str| {
+    let is_variable_name = |text: &str| {
         let mut bytes = text.bytes();
         bytes
             .next()
@@ -101,18 +103,18 @@ pub fn is_reference(value: &str) -> bool {
     let inner = |begin, end| value.strip_prefix(begin)?.strip_suffix(end);
     inner("${", "}")
         .or(value.strip_prefix('$'))
-        .is_some_and(name)
+        .is_some_and(is_variable_name)
         || (inner("${secret:", "}").or(inner("${json:", "}")))
             .is_some_and(|it| !it.contains([':', '}', ' ']))
         || inner("{{", "}}").is_some_and(|it: &str| !it.contains("}}"))
 }
 
 /// Where a key lies, and not the key.
-pub fn is_path(value: &str) -> bool {
-    const ENDS: [&str; 6] = [".pem", ".key", ".crt", ".p12", ".json", ".txt"];
+pub fn is_key_file_path(value: &str) -> bool {
+    const EXTENSIONS: [&str; 6] = [".pem", ".key", ".crt", ".p12", ".json", ".txt"];
     !value.contains(char::is_whitespace)
         && !value.contains("://")
-        && ENDS.iter().any(|end| value.ends_with(end))
+        && EXTENSIONS.iter().any(|end| value.ends_with(end))
 }
 
 #[cfg(test)]
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_filled_in_later_is_none() {
+    fn a_variable_reference_is_not_a_secret() {
         for value in ["$PASSWORD", "${DB_PASSWORD_2}", "{{ .redis.password }}"] {
             assert!(is_reference(value), "{value}");
         }

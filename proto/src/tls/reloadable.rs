@@ -7,66 +7,66 @@ use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    material::{TlsError, TlsMaterial, client_config, provider, wrong},
-    verify::{Judgement, TimedClient, TrustedTime},
+    material::{TlsError, TlsMaterial, client_config, provider, unusable},
+    verify::{CertificateVerdict, TrustedTime, TrustedTimeClientVerifier},
 };
 
 /// Who may speak to a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Callers {
+pub enum ClientAuthMode {
     /// Whose certificate leads to a trusted authority; the handshake ends for others.
-    Certified,
+    Required,
     /// Everybody, with or without a certificate: the service judges it ([`LiveTls::judge`]), and can say why not.
-    Anybody,
+    Optional,
 }
 
 /// One end's TLS in both directions. Clones share it: what is set counts from the next handshake on, and a connection
 /// whose other end is no longer trusted then is cut. Everything else goes on.
 #[derive(Clone)]
-pub struct LiveTls {
-    shared: Arc<Shared>,
+pub struct ReloadableTls {
+    shared: Arc<ReloadableTlsState>,
 }
 
-struct Shared {
-    callers: Callers,
+struct ReloadableTlsState {
+    client_auth: ClientAuthMode,
     time: TrustedTime,
-    current: RwLock<Arc<Current>>,
+    current: RwLock<Arc<TlsConfigs>>,
     /// Connections that stand, with what their callers showed.
-    open: Mutex<Vec<Open>>,
+    connections: Mutex<Vec<TrackedConnection>>,
 }
 
-struct Current {
+struct TlsConfigs {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    callers: Arc<TimedClient>,
+    client_verifier: Arc<TrustedTimeClientVerifier>,
     /// Trust in nothing but the authorities, whatever the time is.
-    ageless: TimedClient,
+    issuer_verifier: TrustedTimeClientVerifier,
 }
 
-struct Open {
+struct TrackedConnection {
     chain: Vec<CertificateDer<'static>>,
-    cut: CancellationToken,
+    cancel: CancellationToken,
 }
 
-impl fmt::Debug for LiveTls {
+impl fmt::Debug for ReloadableTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LiveTls").finish_non_exhaustive()
     }
 }
 
-impl LiveTls {
+impl ReloadableTls {
     /// Lives are judged by `time`, on both sides.
     pub fn new(
         material: &TlsMaterial,
-        callers: Callers,
+        client_auth: ClientAuthMode,
         time: TrustedTime,
     ) -> Result<Self, TlsError> {
-        let current = Current::new(material, callers, &time)?;
-        let shared = Shared {
-            callers,
+        let current = TlsConfigs::new(material, client_auth, &time)?;
+        let shared = ReloadableTlsState {
+            client_auth,
             time,
             current: RwLock::new(Arc::new(current)),
-            open: Mutex::default(),
+            connections: Mutex::default(),
         };
         Ok(Self {
             shared: Arc::new(shared),
@@ -74,24 +74,30 @@ impl LiveTls {
     }
 
     /// Goes on with this. On failure nothing has changed.
-    pub fn set(&self, material: &TlsMaterial) -> Result<(), TlsError> {
+    pub fn reload(&self, material: &TlsMaterial) -> Result<(), TlsError> {
         let shared = &self.shared;
-        let current = Arc::new(Current::new(material, shared.callers, &shared.time)?);
+        let current = Arc::new(TlsConfigs::new(material, shared.client_auth, &shared.time)?);
         *shared
             .current
             .write()
             .unwrap_or_else(PoisonError::into_inner) = current.clone();
-        let mut open = shared.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|it| !it.cut.is_cancelled());
-        for it in open.iter() {
-            if matches!(current.ageless.judge(&it.chain), Judgement::Unknown { .. }) {
-                it.cut.cancel();
+        let mut connections = shared
+            .connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        connections.retain(|it| !it.cancel.is_cancelled());
+        for it in connections.iter() {
+            if matches!(
+                current.issuer_verifier.verify_chain(&it.chain),
+                CertificateVerdict::Unknown { .. }
+            ) {
+                it.cancel.cancel();
             }
         }
         Ok(())
     }
 
-    fn current(&self) -> Arc<Current> {
+    fn current(&self) -> Arc<TlsConfigs> {
         let current = &self.shared.current;
         current
             .read()
@@ -110,40 +116,52 @@ impl LiveTls {
     }
 
     /// What a caller's certificates prove now.
-    pub fn judge(&self, chain: &[CertificateDer<'_>]) -> Judgement {
-        self.current().callers.judge(chain)
+    pub fn verify_client(&self, chain: &[CertificateDer<'_>]) -> CertificateVerdict {
+        self.current().client_verifier.verify_chain(chain)
     }
 
     /// Follows a connection, to cut it when its caller loses the trust.
-    pub(super) fn follow(&self, chain: Vec<CertificateDer<'static>>, cut: CancellationToken) {
+    pub(super) fn track_connection(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+        cancel: CancellationToken,
+    ) {
         if chain.is_empty() {
             return;
         }
-        let mut open = self
+        let mut connections = self
             .shared
-            .open
+            .connections
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         // Those that ended go when there is no room, so a connection costs a constant on average.
-        if open.len() == open.capacity() {
-            open.retain(|it| !it.cut.is_cancelled());
+        if connections.len() == connections.capacity() {
+            connections.retain(|it| !it.cancel.is_cancelled());
         }
-        open.push(Open { chain, cut });
+        connections.push(TrackedConnection { chain, cancel });
     }
 }
 
-impl Current {
-    fn new(material: &TlsMaterial, callers: Callers, time: &TrustedTime) -> Result<Self, TlsError> {
+impl TlsConfigs {
+    fn new(
+        material: &TlsMaterial,
+        client_auth: ClientAuthMode,
+        time: &TrustedTime,
+    ) -> Result<Self, TlsError> {
         let roots = material.roots()?;
-        let strict = callers == Callers::Certified;
-        let ageless = TimedClient::new(&roots, TrustedTime::unknown(), true)?;
-        let callers = Arc::new(TimedClient::new(&roots, time.clone(), strict)?);
+        let strict = client_auth == ClientAuthMode::Required;
+        let issuer_verifier = TrustedTimeClientVerifier::new(&roots, TrustedTime::unknown(), true)?;
+        let client_auth = Arc::new(TrustedTimeClientVerifier::new(
+            &roots,
+            time.clone(),
+            strict,
+        )?);
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .map_err(wrong("TLS set-up"))?
-            .with_client_cert_verifier(callers.clone())
+            .map_err(unusable("TLS set-up"))?
+            .with_client_cert_verifier(client_auth.clone())
             .with_single_cert(material.chain()?, material.key()?)
-            .map_err(wrong("certificate"))?;
+            .map_err(unusable("certificate"))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
         // A resumed session would stand on a certificate that was verified when other authorities held.
         server.send_tls13_tickets = 0;
@@ -151,8 +169,8 @@ impl Current {
         Ok(Self {
             server: Arc::new(server),
             client: client_config(material, time.clone())?,
-            callers,
-            ageless,
+            client_verifier: client_auth,
+            issuer_verifier,
         })
     }
 }

@@ -7,35 +7,35 @@ use std::sync::{PoisonError, RwLock};
 use crate::queue::LogQueue;
 
 /// Shorter ones would be found in every line.
-const SHORTEST: usize = 4;
+const MIN_SECRET_BYTES: usize = 4;
 /// Those of earlier versions are kept, too: an old gateway may still speak.
-const MAX_KNOWN: usize = 4_000;
+const MAX_SECRETS: usize = 4_000;
 /// Of one secret, so that a large one does not push the others out. A private key has about 50.
-const MAX_LINES: usize = 100;
+const MAX_LINES_PER_SECRET: usize = 100;
 
 /// Each with what stands for it, the oldest first.
-static KNOWN: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
+static SECRETS: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
 /// From here on `instead` is written wherever `secret` would be, also where it is escaped as in JSON or in a URL.
-pub fn hide(secret: &str, instead: &str) {
+pub fn register_secret(secret: &str, replacement: &str) {
     let quoted = format!("{secret:?}");
     let in_query = secret.replace(' ', "+");
     // Messages are trimmed, and logged line by line.
     let lines = secret
         .lines()
         .map(str::trim)
-        .filter(|it| it.len() >= SHORTEST);
+        .filter(|it| it.len() >= MIN_SECRET_BYTES);
     let forms = [secret, &quoted[1..quoted.len() - 1], &in_query];
-    let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
+    let mut secrets = SECRETS.write().unwrap_or_else(PoisonError::into_inner);
     let pieces = lines.chain(placeholder_pieces(secret));
-    for form in pieces.take(MAX_LINES).chain(forms) {
-        if secret.len() >= SHORTEST {
-            known.retain(|it| it.0 != form);
-            known.push((form.into(), instead.into()));
+    for form in pieces.take(MAX_LINES_PER_SECRET).chain(forms) {
+        if secret.len() >= MIN_SECRET_BYTES {
+            secrets.retain(|it| it.0 != form);
+            secrets.push((form.into(), replacement.into()));
         }
     }
-    let surplus = known.len().saturating_sub(MAX_KNOWN);
-    known.drain(..surplus);
+    let surplus = secrets.len().saturating_sub(MAX_SECRETS);
+    secrets.drain(..surplus);
 }
 
 /// The pieces of a secret that holds `{name}`. In a URL pattern, gateways take that for a parameter and quote it as `{{.Name}}`.
@@ -55,25 +55,25 @@ fn placeholder_pieces(secret: &str) -> impl Iterator<Item = &str> {
     let pieces = (!names.is_empty()).then(|| secret.split(['{', '}']));
     let without_initial = names.into_iter().map(|it| &it[1..]);
     let pieces = pieces.into_iter().flatten().chain(without_initial);
-    pieces.filter(|it| it.len() >= SHORTEST)
+    pieces.filter(|it| it.len() >= MIN_SECRET_BYTES)
 }
 
 /// The text without them.
-pub fn hidden(text: &str) -> Cow<'_, str> {
-    let known = KNOWN.read().unwrap_or_else(PoisonError::into_inner);
+pub fn redact(text: &str) -> Cow<'_, str> {
+    let secrets = SECRETS.read().unwrap_or_else(PoisonError::into_inner);
     let decoded = text.contains('%').then(|| percent_decoded(text).0);
     let decoded = String::from_utf8_lossy(decoded.as_deref().unwrap_or_default());
     let is_found = |secret: &str| text.contains(secret) || decoded.contains(secret);
-    let mut found: Vec<_> = known.iter().filter(|it| is_found(&it.0)).collect();
+    let mut found: Vec<_> = secrets.iter().filter(|it| is_found(&it.0)).collect();
     // One may be a part of another.
     found.sort_by_key(|it| std::cmp::Reverse(it.0.len()));
     let found = found.into_iter();
-    found.fold(text.into(), |text, (secret, instead)| {
+    found.fold(text.into(), |text, (secret, replacement)| {
         let pieces = text.split(secret.as_str());
         let pieces: Vec<_> = pieces
-            .map(|it| replace_encoded(it, secret, instead))
+            .map(|it| replace_encoded(it, secret, replacement))
             .collect();
-        pieces.join(instead).into()
+        pieces.join(replacement).into()
     })
 }
 
@@ -92,12 +92,12 @@ fn percent_decoded(text: &str) -> (Vec<u8>, Vec<usize>) {
 }
 
 /// Replaces `secret` whichever of its bytes are percent-encoded; paths and queries encode different ones.
-fn replace_encoded(text: &str, secret: &str, instead: &str) -> String {
+fn replace_encoded(text: &str, secret: &str, replacement: &str) -> String {
     let (bytes, offsets) = percent_decoded(text);
     let (mut result, mut index) = (Vec::new(), 0);
     while index < bytes.len() {
         if bytes[index..].starts_with(secret.as_bytes()) {
-            result.extend(instead.as_bytes());
+            result.extend(replacement.as_bytes());
             index += secret.len();
         } else {
             result.extend(&text.as_bytes()[offsets[index]..offsets[index + 1]]);
@@ -108,14 +108,14 @@ fn replace_encoded(text: &str, secret: &str, instead: &str) -> String {
 }
 
 /// Standard error without them. Each line comes in one write.
-pub struct Stderr(pub Option<&'static LogQueue>);
+pub struct RedactingStderr(pub Option<&'static LogQueue>);
 
-impl Write for Stderr {
+impl Write for RedactingStderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
         match self.0 {
-            Some(queue) => queue.push(hidden(&text).as_bytes()),
-            None => io::stderr().write_all(hidden(&text).as_bytes())?,
+            Some(queue) => queue.push(redact(&text).as_bytes()),
+            None => io::stderr().write_all(redact(&text).as_bytes())?,
         }
         Ok(line.len())
     }
@@ -131,35 +131,35 @@ mod tests {
 
     #[test]
     fn a_known_secret_is_hidden_whole_and_also_where_it_is_escaped() {
-        hide("tr0ub", "${secret:A}");
-        hide("tr0ub\"4dor", "${secret:B}");
-        hide("on", "${secret:C}");
+        register_secret("tr0ub", "${secret:A}");
+        register_secret("tr0ub\"4dor", "${secret:B}");
+        register_secret("on", "${secret:C}");
         assert_eq!(
-            hidden(r#"on tr0ub"4dor "tr0ub\"4dor" tr0ub"#),
+            redact(r#"on tr0ub"4dor "tr0ub\"4dor" tr0ub"#),
             r#"on ${secret:B} "${secret:B}" ${secret:A}"#
         );
-        hide("first-line\r\nsecond-line\n", "${secret:E}");
+        register_secret("first-line\r\nsecond-line\n", "${secret:E}");
         assert_eq!(
-            hidden("first-line, second-line"),
+            redact("first-line, second-line"),
             "${secret:E}, ${secret:E}"
         );
-        hide("p@ss ^grün", "${secret:D}");
+        register_secret("p@ss ^grün", "${secret:D}");
         assert_eq!(
-            hidden("100% é /p@ss%20%5Egr%C3%BCn?k=p%40ss+%5egr%c3%bcn&x=%2"),
+            redact("100% é /p@ss%20%5Egr%C3%BCn?k=p%40ss+%5egr%c3%bcn&x=%2"),
             "100% é /${secret:D}?k=${secret:D}&x=%2"
         );
     }
 
     #[test]
     fn a_secret_that_looks_like_a_url_parameter_is_hidden_in_pieces() {
-        hide("Kx81{mango}Zq77", "*");
+        register_secret("Kx81{mango}Zq77", "*");
         assert_eq!(
-            hidden("/a?k=Kx81{{.Mango}}Zq77, 'mango'"),
+            redact("/a?k=Kx81{{.Mango}}Zq77, 'mango'"),
             "/a?k=*{{.M*}}*, '*'"
         );
-        hide(r#"{"kty": "oct", "k": "v"}"#, "*");
+        register_secret(r#"{"kty": "oct", "k": "v"}"#, "*");
         assert_eq!(
-            hidden(r#""kty": "oct", "k": "v""#),
+            redact(r#""kty": "oct", "k": "v""#),
             r#""kty": "oct", "k": "v""#
         );
     }

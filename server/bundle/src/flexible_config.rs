@@ -5,12 +5,12 @@ use std::{fmt, io};
 
 use krakend_redact::{is_secret_name, may_name_secret};
 use krakend_template::{
-    ComparedValues, ErrorKind, Host, Position, Program, RenderOptions, SettingsReference,
-    SourceFile, TemplateError, Variable, VariableUses,
+    ComparedValues, RenderOptions, SettingsReference, SourceFile, SourcePosition, TemplateError,
+    TemplateErrorKind, TemplateHost, TemplateProgram, TemplateVariable, VariableUses,
 };
 use serde_json::Value;
 
-use crate::Layout;
+use crate::TemplateLayout;
 use crate::files::{FileSource, join};
 
 /// Shorter texts, such as one item of a split secret, would be found in every message.
@@ -18,7 +18,7 @@ pub(crate) const MIN_SECRET_BYTES: usize = 4;
 
 /// A template cannot be loaded or rendered.
 #[derive(Debug, thiserror::Error)]
-pub enum FlexibleError {
+pub enum FlexibleConfigError {
     #[error("cannot read the directory {path} that {variable} names: {source}")]
     Directory {
         variable: &'static str,
@@ -33,33 +33,33 @@ pub enum FlexibleError {
     Template(#[from] TemplateError),
 }
 
-impl FlexibleError {
+impl FlexibleConfigError {
     /// Whether a real KrakenD could render what this program cannot.
     pub fn is_unsupported_function(&self) -> bool {
-        matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::UnsupportedFunction(_)))
+        matches!(self, Self::Template(error) if matches!(error.kind, TemplateErrorKind::UnsupportedFunction(_)))
     }
 
     /// Whether other values of the variables could avoid it.
     pub(crate) fn depends_on_values(&self) -> bool {
         self.falls_back_to_raw_file()
-            || matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::UnusableText(_)))
+            || matches!(self, Self::Template(error) if matches!(error.kind, TemplateErrorKind::UnusableText(_)))
     }
 
     /// Whether KrakenD fails in the same way, and then reads the file without rendering it.
     pub fn falls_back_to_raw_file(&self) -> bool {
-        matches!(self, Self::Template(error) if matches!(error.kind, ErrorKind::Syntax(_) | ErrorKind::Execution(_)))
+        matches!(self, Self::Template(error) if matches!(error.kind, TemplateErrorKind::Syntax(_) | TemplateErrorKind::Execution(_)))
     }
 }
 
 /// Something that a template asked for and did not get. KrakenD renders on without a word.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gap {
-    pub position: Position,
-    pub kind: GapKind,
+pub struct MissingInput {
+    pub position: SourcePosition,
+    pub kind: MissingInputKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GapKind {
+pub enum MissingInputKind {
     /// An included file does not exist, so it renders as empty text.
     Include { name: String, path: String },
     /// There is no settings file of this name, so conditions on it are false.
@@ -70,13 +70,13 @@ pub enum GapKind {
     Value,
 }
 
-impl fmt::Display for Gap {
+impl fmt::Display for MissingInput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.position, self.kind)
     }
 }
 
-impl fmt::Display for GapKind {
+impl fmt::Display for MissingInputKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Include { name, path } => write!(
@@ -103,9 +103,9 @@ impl fmt::Display for GapKind {
 
 /// A rendered template. It has no `Debug`, because it may hold secrets.
 #[derive(Default)]
-pub struct Rendered {
+pub struct RenderedTemplate {
     pub text: String,
-    pub gaps: Vec<Gap>,
+    pub missing_inputs: Vec<MissingInput>,
     /// The texts of the included files, by path.
     pub includes: BTreeMap<String, String>,
     /// Each secret in the text, and each value derived from one, with the name of its variable.
@@ -126,10 +126,11 @@ fn is_certainly_secret(name: &str) -> bool {
 
 /// Whether this value of a variable must not be stored in a version. `ROLES_KEY=realm.roles` and `AUTH=on` may.
 pub(crate) fn is_secret_value(name: &str, value: &str) -> bool {
-    let is_words = value
+    let is_plain_text = value
         .chars()
         .all(|it| it.is_ascii_alphabetic() || "._-/:".contains(it));
-    !is_trivial_value(value) && (is_certainly_secret(name) || (may_name_secret(name) && !is_words))
+    !is_trivial_value(value)
+        && (is_certainly_secret(name) || (may_name_secret(name) && !is_plain_text))
 }
 
 /// Whether a variable holds the programs' own settings or tokens, which a bundle must not read.
@@ -144,24 +145,24 @@ pub fn is_trivial_value(value: &str) -> bool {
 }
 
 /// A parsed template with its settings.
-pub struct Flexible {
-    layout: Layout,
-    program: Program,
+pub struct FlexibleConfig {
+    layout: TemplateLayout,
+    program: TemplateProgram,
     settings: BTreeMap<String, Value>,
     /// The main file, the settings and the templates, by path.
     sources: BTreeMap<String, String>,
 }
 
-impl Flexible {
+impl FlexibleConfig {
     /// Parses `main`, the text of the layout's main file, together with the layout's templates and settings.
     ///
     /// # Errors
     /// A directory or file cannot be read or parsed.
     pub fn load(
-        layout: &Layout,
+        layout: &TemplateLayout,
         main: &str,
         files: &dyn FileSource,
-    ) -> Result<Self, FlexibleError> {
+    ) -> Result<Self, FlexibleConfigError> {
         let settings_files = read_all(files, "FC_SETTINGS", layout.settings.as_deref(), ".json")?;
         let templates = read_all(files, "FC_TEMPLATES", layout.templates.as_deref(), ".tmpl")?;
         let settings = settings_files.iter().map(parse_settings);
@@ -170,7 +171,7 @@ impl Flexible {
             path: layout.main.clone(),
             text: main.to_owned(),
         };
-        let program = Program::parse(&main, &templates)?;
+        let program = TemplateProgram::parse(&main, &templates)?;
         let all = [main].into_iter().chain(settings_files).chain(templates);
         Ok(Self {
             layout: layout.clone(),
@@ -180,7 +181,7 @@ impl Flexible {
         })
     }
 
-    pub fn layout(&self) -> &Layout {
+    pub fn layout(&self) -> &TemplateLayout {
         &self.layout
     }
 
@@ -213,10 +214,10 @@ impl Flexible {
     }
 
     /// The settings that the main file names and that were not read, as far as that shows without rendering.
-    pub fn missing_settings(&self) -> Vec<Gap> {
+    pub fn missing_settings(&self) -> Vec<MissingInput> {
         let named = self.program.named_settings().into_iter();
         let missing = named.filter(|it| !self.settings.contains_key(&it.name));
-        missing.map(settings_gap).collect()
+        missing.map(missing_settings_input).collect()
     }
 
     /// If no templates were read: the blocks that one of the listed files would replace.
@@ -224,31 +225,31 @@ impl Flexible {
         &self,
         files: &dyn FileSource,
         list_paths: impl FnOnce() -> Vec<String>,
-    ) -> Vec<Gap> {
+    ) -> Vec<MissingInput> {
         if self.layout.templates.is_some() || !self.program.has_named_templates() {
             return Vec::new();
         }
         let unread = list_paths().into_iter().map(|path| join("", &path));
         let unread = unread.filter(|it| it.ends_with(".tmpl") && !self.sources.contains_key(it));
-        let gap = |path: String| {
+        let to_missing_input = |path: String| {
             let text = files.read_text(&path).ok()?;
             let file = SourceFile { path, text };
-            Some(Gap {
+            Some(MissingInput {
                 position: self.program.definition_replaced_by(&file)?,
-                kind: GapKind::Template { path: file.path },
+                kind: MissingInputKind::Template { path: file.path },
             })
         };
-        unread.filter_map(gap).collect()
+        unread.filter_map(to_missing_input).collect()
     }
 
     /// The paths that a rendering tries to include, also if it then fails.
     pub(crate) fn requested_includes(
         &self,
         files: &dyn FileSource,
-        variables: &mut dyn FnMut(&str) -> Variable,
+        variables: &mut dyn FnMut(&str) -> TemplateVariable,
         options: &RenderOptions,
     ) -> BTreeSet<String> {
-        let mut host = FileHost::new(self, files, variables);
+        let mut host = FileTemplateHost::new(self, files, variables);
         let _ = self.program.render(&self.settings, &mut host, options);
         host.requested
     }
@@ -258,39 +259,48 @@ impl Flexible {
     pub fn render(
         &self,
         files: &dyn FileSource,
-        variables: &mut dyn FnMut(&str) -> Variable,
+        variables: &mut dyn FnMut(&str) -> TemplateVariable,
         options: &RenderOptions,
-    ) -> Result<Rendered, FlexibleError> {
-        let mut host = FileHost::new(self, files, variables);
+    ) -> Result<RenderedTemplate, FlexibleConfigError> {
+        let mut host = FileTemplateHost::new(self, files, variables);
         let rendering = self.program.render(&self.settings, &mut host, options)?;
-        let settings = rendering.missing_settings.into_iter().map(settings_gap);
-        let includes = rendering.missing_includes.into_iter().map(|missing| Gap {
-            position: missing.position,
-            kind: GapKind::Include {
-                path: self.include_path(&missing.name),
-                name: missing.name,
-            },
-        });
-        let values = rendering.missing_values.into_iter().map(|position| Gap {
-            position,
-            kind: GapKind::Value,
-        });
+        let settings = rendering
+            .missing_settings
+            .into_iter()
+            .map(missing_settings_input);
+        let includes = rendering
+            .missing_includes
+            .into_iter()
+            .map(|missing| MissingInput {
+                position: missing.position,
+                kind: MissingInputKind::Include {
+                    path: self.include_path(&missing.name),
+                    name: missing.name,
+                },
+            });
+        let values = rendering
+            .missing_values
+            .into_iter()
+            .map(|position| MissingInput {
+                position,
+                kind: MissingInputKind::Value,
+            });
         let secrets = rendering.secrets.into_iter();
         let secrets =
             secrets.filter(|it| it.value.len() >= MIN_SECRET_BYTES && !is_trivial_value(&it.value));
-        Ok(Rendered {
+        Ok(RenderedTemplate {
             text: rendering.text,
-            gaps: settings.chain(includes).chain(values).collect(),
+            missing_inputs: settings.chain(includes).chain(values).collect(),
             includes: host.includes,
             secrets: secrets.map(|it| (it.value, it.variable)).collect(),
         })
     }
 }
 
-fn settings_gap(missing: SettingsReference) -> Gap {
-    Gap {
+fn missing_settings_input(missing: SettingsReference) -> MissingInput {
+    MissingInput {
         position: missing.position,
-        kind: GapKind::Settings { name: missing.name },
+        kind: MissingInputKind::Settings { name: missing.name },
     }
 }
 
@@ -300,28 +310,30 @@ fn read_all(
     variable: &'static str,
     dir: Option<&str>,
     suffix: &str,
-) -> Result<Vec<SourceFile>, FlexibleError> {
+) -> Result<Vec<SourceFile>, FlexibleConfigError> {
     let Some(dir) = dir else {
         return Ok(Vec::new());
     };
-    let names = files.list(dir).map_err(|source| FlexibleError::Directory {
-        variable,
-        path: dir.to_owned(),
-        source,
-    })?;
+    let names = files
+        .list(dir)
+        .map_err(|source| FlexibleConfigError::Directory {
+            variable,
+            path: dir.to_owned(),
+            source,
+        })?;
     let read = |name: &String| {
         let path = join(dir, name);
         match files.read_text(&path) {
             Ok(text) => Ok(SourceFile { path, text }),
-            Err(source) => Err(FlexibleError::File { path, source }),
+            Err(source) => Err(FlexibleConfigError::File { path, source }),
         }
     };
     let wanted = names.iter().filter(|name| name.ends_with(suffix));
     wanted.map(read).collect()
 }
 
-fn parse_settings(file: &SourceFile) -> Result<(String, Value), FlexibleError> {
-    let invalid = |reason: String| FlexibleError::Settings {
+fn parse_settings(file: &SourceFile) -> Result<(String, Value), FlexibleConfigError> {
+    let invalid = |reason: String| FlexibleConfigError::Settings {
         path: file.path.clone(),
         reason,
     };
@@ -335,19 +347,19 @@ fn parse_settings(file: &SourceFile) -> Result<(String, Value), FlexibleError> {
     Ok((name.strip_suffix(".json").unwrap_or(name).to_owned(), value))
 }
 
-struct FileHost<'h> {
-    flexible: &'h Flexible,
+struct FileTemplateHost<'h> {
+    flexible: &'h FlexibleConfig,
     files: &'h dyn FileSource,
-    variables: &'h mut dyn FnMut(&str) -> Variable,
+    variables: &'h mut dyn FnMut(&str) -> TemplateVariable,
     includes: BTreeMap<String, String>,
     requested: BTreeSet<String>,
 }
 
-impl<'h> FileHost<'h> {
+impl<'h> FileTemplateHost<'h> {
     fn new(
-        flexible: &'h Flexible,
+        flexible: &'h FlexibleConfig,
         files: &'h dyn FileSource,
-        variables: &'h mut dyn FnMut(&str) -> Variable,
+        variables: &'h mut dyn FnMut(&str) -> TemplateVariable,
     ) -> Self {
         Self {
             flexible,
@@ -359,8 +371,8 @@ impl<'h> FileHost<'h> {
     }
 }
 
-impl Host for FileHost<'_> {
-    fn variable(&mut self, name: &str) -> Variable {
+impl TemplateHost for FileTemplateHost<'_> {
+    fn variable(&mut self, name: &str) -> TemplateVariable {
         (self.variables)(name)
     }
 

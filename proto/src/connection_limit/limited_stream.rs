@@ -11,58 +11,58 @@ use tokio::{
 };
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::Guest;
+use super::ConnectionSlot;
 
 /// A connection that ends when it has asked for nothing for too long, or another one needs its place.
 #[derive(Debug)]
-pub struct Attended<T> {
+pub struct LimitedStream<T> {
     io: T,
-    guest: Arc<Guest>,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
-    rest: Pin<Box<Sleep>>,
+    slot: Arc<ConnectionSlot>,
+    evicted: Pin<Box<WaitForCancellationFutureOwned>>,
+    idle_timer: Pin<Box<Sleep>>,
 }
 
-impl<T> Attended<T> {
-    pub fn new(io: T, guest: Arc<Guest>) -> Self {
+impl<T> LimitedStream<T> {
+    pub fn new(io: T, slot: Arc<ConnectionSlot>) -> Self {
         Self {
             io,
-            cut: Box::pin(guest.cut_off()),
-            rest: Box::pin(tokio::time::sleep_until(guest.rests_until())),
-            guest,
+            evicted: Box::pin(slot.evicted()),
+            idle_timer: Box::pin(tokio::time::sleep_until(slot.idle_deadline())),
+            slot,
         }
     }
 
     /// Who is at the other end.
-    pub fn guest(&self) -> &Arc<Guest> {
-        &self.guest
+    pub fn slot(&self) -> &Arc<ConnectionSlot> {
+        &self.slot
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Attended<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for LimitedStream<T> {
     /// A server always waits to read, so the end of a rest wakes it.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.cut.as_mut().poll(cx).is_ready() {
+        if self.evicted.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         if let Poll::Ready(read) = Pin::new(&mut self.io).poll_read(cx, buffer) {
             return Poll::Ready(read);
         }
-        while self.rest.as_mut().poll(cx).is_ready() {
-            let until = self.guest.rests_until();
-            if until <= Instant::now() {
+        while self.idle_timer.as_mut().poll(cx).is_ready() {
+            let deadline = self.slot.idle_deadline();
+            if deadline <= Instant::now() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            self.rest.as_mut().reset(until);
+            self.idle_timer.as_mut().reset(deadline);
         }
         Poll::Pending
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Attended<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for LimitedStream<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -74,9 +74,9 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Attended<T> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, pieces)
+        Pin::new(&mut self.io).poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
