@@ -1,22 +1,24 @@
 use std::{io, time::Duration};
 
 use krakend_domain::CommandError;
-use krakend_storage::{IdentityError, LockError, LogError, SnapshotError, StateError};
+use krakend_storage::{
+    DataDirLockError, IdentityError, LogStoreError, SnapshotError, StateStoreError,
+};
 use uuid::Uuid;
 
 /// The group cannot be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error(transparent)]
-    Lock(#[from] LockError),
+    Lock(#[from] DataDirLockError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
-    Log(#[from] LogError),
+    Log(#[from] LogStoreError),
     #[error(
         "{0}. No other manager is known to recover it from: restore a backup, or move the data directory away and start a new group"
     )]
-    DamagedAlone(#[source] LogError),
+    DamagedAlone(#[source] LogStoreError),
     #[error(
         "neither the applied state nor a snapshot reaches the start of the log (entry {purged}), and no other manager is known to recover them from: restore a backup"
     )]
@@ -24,7 +26,7 @@ pub enum OpenError {
     #[error(transparent)]
     File(#[from] krakend_storage::FileError),
     #[error(transparent)]
-    State(#[from] StateError),
+    State(#[from] StateStoreError),
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     #[error("the group's timers are inconsistent: {0}")]

@@ -30,7 +30,9 @@ pub use group::{
 };
 #[doc(hidden)]
 pub use krakend_storage::failpoint;
-pub use krakend_storage::{DiskSpace, Durations, Identity, SyncFault, WrittenBackup};
+pub use krakend_storage::{
+    DiskFaultInjector, DiskSpace, HistogramSnapshot, ManagerIdentity, WrittenBackup,
+};
 pub use network::{MAX_COMMAND_BYTES, PeerService, PeerVerify, WrongAddress};
 pub use offline::{
     BackupContents, BackupMeta, Founded, Frozen, KindSize, OfflineError, RestoreOrder, Survey,

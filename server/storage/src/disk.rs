@@ -9,7 +9,7 @@ use std::{
 use crate::{FileError, atomic_file::sync_parent};
 
 const FILE: &str = "reserve";
-static PIECE: [u8; 64 * 1024] = [0; 64 * 1024];
+static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// A file system's room, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,21 +21,21 @@ pub struct DiskSpace {
 
 /// The reserve where nobody has set one: so much, or so large a part of the disk where that is less.
 const RESERVE_BYTES: u64 = 512 * 1024 * 1024;
-const RESERVE_PART: u64 = 20;
+const RESERVE_DIVISOR: u64 = 20;
 
 impl DiskSpace {
     /// Of the file system that `dir` lies on.
     pub fn of(dir: &Path) -> io::Result<Self> {
-        let found = rustix::fs::statvfs(dir)?;
+        let stats = rustix::fs::statvfs(dir)?;
         Ok(Self {
-            total: found.f_blocks.saturating_mul(found.f_frsize),
-            available: found.f_bavail.saturating_mul(found.f_frsize),
+            total: stats.f_blocks.saturating_mul(stats.f_frsize),
+            available: stats.f_bavail.saturating_mul(stats.f_frsize),
         })
     }
 
     /// What has to stay free for the group's log, in bytes, where the settings name nothing.
     pub fn default_reserve(&self) -> u64 {
-        RESERVE_BYTES.min(self.total / RESERVE_PART)
+        RESERVE_BYTES.min(self.total / RESERVE_DIVISOR)
     }
 }
 
@@ -61,19 +61,19 @@ impl ReserveFile {
         self.bytes
     }
 
-    pub fn is_taken(&self) -> bool {
+    pub fn is_allocated(&self) -> bool {
         fs::metadata(&self.path).is_ok_and(|it| it.len() == self.bytes)
     }
 
     /// Writes the file, with real blocks. A half-written one is removed.
-    pub fn take(&self) -> Result<(), FileError> {
+    pub fn allocate(&self) -> Result<(), FileError> {
         let write = || -> io::Result<()> {
             let mut file = File::create(&self.path)?;
-            let mut left = self.bytes;
-            while left > 0 {
-                let piece = left.min(PIECE.len() as u64);
-                file.write_all(&PIECE[..piece as usize])?;
-                left -= piece;
+            let mut remaining = self.bytes;
+            while remaining > 0 {
+                let length = remaining.min(ZEROS.len() as u64);
+                file.write_all(&ZEROS[..length as usize])?;
+                remaining -= length;
             }
             file.sync_all()
         };
@@ -85,7 +85,7 @@ impl ReserveFile {
     }
 
     /// Gives its room to what must be written.
-    pub fn give_up(&self) -> Result<(), FileError> {
+    pub fn release(&self) -> Result<(), FileError> {
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(FileError::of("remove", &self.path)(error))
@@ -100,18 +100,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserve_is_taken_and_given_up() {
+    fn a_reserve_is_allocated_and_released() {
         let dir = tempfile::tempdir().unwrap();
         let space = DiskSpace::of(dir.path()).unwrap();
         assert!(space.available > 0 && space.available <= space.total);
         let reserve = ReserveFile::new(dir.path(), 100_000);
-        assert!(!reserve.is_taken());
-        reserve.take().unwrap();
-        assert!(reserve.is_taken());
-        reserve.give_up().unwrap();
-        reserve.give_up().unwrap();
-        assert!(!reserve.is_taken());
-        let nowhere = ReserveFile::new(&dir.path().join("absent"), 1);
-        assert!(nowhere.take().is_err());
+        assert!(!reserve.is_allocated());
+        reserve.allocate().unwrap();
+        assert!(reserve.is_allocated());
+        reserve.release().unwrap();
+        reserve.release().unwrap();
+        assert!(!reserve.is_allocated());
+        let in_missing_dir = ReserveFile::new(&dir.path().join("absent"), 1);
+        assert!(in_missing_dir.allocate().is_err());
     }
 }

@@ -26,7 +26,7 @@ impl FileError {
 
 /// The log cannot be used. Nothing was acknowledged by the failing call.
 #[derive(Debug, thiserror::Error)]
-pub enum LogError {
+pub enum LogStoreError {
     #[error("the Raft log is damaged: {}, at byte {offset}: {reason}. This manager must not vote with it", file.display())]
     Damaged {
         file: PathBuf,
@@ -36,8 +36,11 @@ pub enum LogError {
     },
     #[error("cannot open the Raft log in {}: {reason}", dir.display())]
     Open { dir: PathBuf, reason: String },
-    #[error("the Raft log refused {what}: {reason}")]
-    Refused { what: &'static str, reason: String },
+    #[error("the Raft log refused {operation}: {reason}")]
+    Rejected {
+        operation: &'static str,
+        reason: String,
+    },
     #[error("the Raft log is not trusted any more, because an fsync failed: {0}")]
     Poisoned(String),
     #[error("the Raft log is closed")]
@@ -46,22 +49,22 @@ pub enum LogError {
     File(#[from] FileError),
 }
 
-impl LogError {
+impl LogStoreError {
     /// Whether the bytes on disk are wrong, so that opening them again cannot help.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. })
     }
 }
 
-impl From<LogError> for io::Error {
-    fn from(error: LogError) -> Self {
+impl From<LogStoreError> for io::Error {
+    fn from(error: LogStoreError) -> Self {
         io::Error::other(error)
     }
 }
 
 /// The applied records cannot be used. They can always be rebuilt from snapshot file and log.
 #[derive(Debug, thiserror::Error)]
-pub enum StateError {
+pub enum StateStoreError {
     #[error("the record {key} in {} is damaged: {reason}", dir.display())]
     DamagedRecord {
         dir: PathBuf,
@@ -77,8 +80,8 @@ pub enum StateError {
     File(#[from] FileError),
 }
 
-impl From<StateError> for io::Error {
-    fn from(error: StateError) -> Self {
+impl From<StateStoreError> for io::Error {
+    fn from(error: StateStoreError) -> Self {
         io::Error::other(error)
     }
 }
@@ -86,10 +89,10 @@ impl From<StateError> for io::Error {
 /// A snapshot file cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("the snapshot {} is damaged at {what}: {reason}", file.display())]
+    #[error("the snapshot {} is damaged at {location}: {reason}", file.display())]
     Damaged {
         file: PathBuf,
-        what: String,
+        location: String,
         reason: String,
     },
     #[error("the snapshot {} has format {found}; this program reads format {supported}: use the version that wrote it", file.display())]

@@ -1,7 +1,7 @@
 //! Places at which a test can have the process die, as a crash would. Compiled out of release builds.
 
 /// Every place. A test goes through all of them.
-pub const PLACES: [&str; 17] = [
+pub const NAMES: [&str; 17] = [
     "log-append",
     "log-appended",
     "log-synced",
@@ -31,18 +31,18 @@ mod armed {
     static ARMED: OnceLock<(String, AtomicU64)> = OnceLock::new();
 
     /// The process dies when it comes to `place` for the `nth` time, counted from 1. Once in a process.
-    pub fn arm(place: &str, nth: u64) {
-        assert!(super::PLACES.contains(&place), "{place} is no failpoint");
-        let fresh = ARMED.set((place.into(), AtomicU64::new(nth))).is_ok();
-        assert!(fresh, "a failpoint is armed already");
+    pub fn arm(name: &str, nth: u64) {
+        assert!(super::NAMES.contains(&name), "{name} is no failpoint");
+        let was_unarmed = ARMED.set((name.into(), AtomicU64::new(nth))).is_ok();
+        assert!(was_unarmed, "a failpoint is armed already");
     }
 
     /// Where a failpoint may be armed.
-    pub fn reach(place: &'static str) {
-        debug_assert!(super::PLACES.contains(&place), "{place} is not listed");
-        if let Some((armed, left)) = ARMED.get()
-            && armed == place
-            && left.fetch_sub(1, Ordering::SeqCst) == 1
+    pub fn reach(name: &'static str) {
+        debug_assert!(super::NAMES.contains(&name), "{name} is not listed");
+        if let Some((armed, remaining)) = ARMED.get()
+            && armed == name
+            && remaining.fetch_sub(1, Ordering::SeqCst) == 1
         {
             std::process::abort();
         }

@@ -11,32 +11,36 @@
 
 mod atomic_file;
 mod backup;
-mod damaged;
 mod disk;
 mod error;
 #[doc(hidden)]
 pub mod failpoint;
+mod histogram;
 mod identity;
 mod lock;
 mod log;
-mod meter;
 mod pairs;
 mod priority;
+mod quarantine;
 mod record;
 mod replacement;
 mod snapshot;
 mod state;
 
 pub use atomic_file::write_atomic;
-pub use backup::{BackupError, BackupFile, BackupReader, BackupWriter, TargetError, WrittenBackup};
-pub use damaged::{set_aside, set_aside_dirs};
+pub use backup::{
+    BackupError, BackupFile, BackupReader, BackupTargetError, BackupWriter, WrittenBackup,
+};
 pub use disk::{DiskSpace, ReserveFile};
-pub use error::{FileError, LogError, SnapshotError, StateError};
-pub use identity::{Grant, GrantMember, Identity, IdentityError, LogOwner};
-pub use lock::{DataDirLock, LockError};
-pub use log::{LogPosition, LogRecord, LogSettings, LogStore, LogSummary, SyncFault, VoteRecord};
-pub use meter::{Durations, Meter};
-pub use priority::yield_to_others;
-pub use replacement::{Replacement, finish_replacement, is_replacement_pending};
+pub use error::{FileError, LogStoreError, SnapshotError, StateStoreError};
+pub use histogram::{DurationHistogram, HistogramSnapshot};
+pub use identity::{GrantMember, IdentityError, LogOwnership, ManagerIdentity, MembershipGrant};
+pub use lock::{DataDirLock, DataDirLockError};
+pub use log::{
+    DiskFaultInjector, LogPosition, LogRecord, LogSettings, LogStore, LogSummary, VoteRecord,
+};
+pub use priority::lower_thread_priority;
+pub use quarantine::{quarantine_dirs, quarantine_files};
+pub use replacement::{DataDirReplacement, finish_replacement, is_replacement_pending};
 pub use snapshot::{IncomingSnapshot, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotWriter};
-pub use state::{Change, Record, StateStore};
+pub use state::{RecordChange, StateRecord, StateStore};

@@ -14,7 +14,7 @@ pub struct DataDirLock {
 
 /// The data directory cannot be taken.
 #[derive(Debug, thiserror::Error)]
-pub enum LockError {
+pub enum DataDirLockError {
     #[error("the data directory {} is in use by another process: stop it, or give this manager a `data_dir` of its own", dir.display())]
     InUse { dir: PathBuf },
     #[error(transparent)]
@@ -23,7 +23,7 @@ pub enum LockError {
 
 impl DataDirLock {
     /// Creates the directory where it is missing, and takes it.
-    pub fn take(dir: &Path) -> Result<Self, LockError> {
+    pub fn acquire(dir: &Path) -> Result<Self, DataDirLockError> {
         fs::create_dir_all(dir).map_err(FileError::of("create", dir))?;
         let path = dir.join("lock");
         let file = OpenOptions::new()
@@ -34,7 +34,7 @@ impl DataDirLock {
             .map_err(FileError::of("open", &path))?;
         match file.try_lock() {
             Ok(()) => Ok(Self { _file: file, path }),
-            Err(TryLockError::WouldBlock) => Err(LockError::InUse { dir: dir.into() }),
+            Err(TryLockError::WouldBlock) => Err(DataDirLockError::InUse { dir: dir.into() }),
             Err(TryLockError::Error(source)) => Err(FileError::of("lock", &path)(source).into()),
         }
     }
@@ -52,12 +52,12 @@ mod tests {
     #[test]
     fn a_data_directory_has_one_user_at_a_time() {
         let dir = tempfile::tempdir().unwrap();
-        let held = DataDirLock::take(dir.path()).unwrap();
+        let lock = DataDirLock::acquire(dir.path()).unwrap();
         assert!(matches!(
-            DataDirLock::take(dir.path()),
-            Err(LockError::InUse { .. })
+            DataDirLock::acquire(dir.path()),
+            Err(DataDirLockError::InUse { .. })
         ));
-        drop(held);
-        DataDirLock::take(dir.path()).unwrap();
+        drop(lock);
+        DataDirLock::acquire(dir.path()).unwrap();
     }
 }

@@ -3,58 +3,58 @@
 use std::io::{self, Read};
 
 /// Stands where the length of another key would.
-pub(crate) const END: u32 = u32::MAX;
+pub(crate) const END_MARKER: u32 = u32::MAX;
 /// Longest key or value.
 pub(crate) const MAX_FIELD_BYTES: u32 = 64 * 1024 * 1024;
 
 /// One record's key and value.
-pub(crate) type Pair = (Vec<u8>, Vec<u8>);
+pub(crate) type KeyValuePair = (Vec<u8>, Vec<u8>);
 
 /// Reads pairs until their end or the first error.
-pub(crate) struct Pairs<R> {
+pub(crate) struct KeyValueReader<R> {
     body: R,
     /// Verifies what the file's format has after the pairs.
-    verify_rest: fn(&mut R) -> io::Result<()>,
+    verify_trailer: fn(&mut R) -> io::Result<()>,
     count: u64,
     ended: bool,
 }
 
-impl<R: Read> Pairs<R> {
-    pub(crate) fn new(body: R, verify_rest: fn(&mut R) -> io::Result<()>) -> Self {
+impl<R: Read> KeyValueReader<R> {
+    pub(crate) fn new(body: R, verify_trailer: fn(&mut R) -> io::Result<()>) -> Self {
         Self {
             body,
-            verify_rest,
+            verify_trailer,
             count: 0,
             ended: false,
         }
     }
 
     /// Where the reader is, for messages.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         format!("record {}", self.count)
     }
 
-    fn read(&mut self) -> io::Result<Option<Pair>> {
-        let key_bytes = u32::from_le_bytes(self.array()?);
-        if key_bytes == END {
-            if u64::from_le_bytes(self.array()?) != self.count {
+    fn read(&mut self) -> io::Result<Option<KeyValuePair>> {
+        let key_bytes = u32::from_le_bytes(self.read_array()?);
+        if key_bytes == END_MARKER {
+            if u64::from_le_bytes(self.read_array()?) != self.count {
                 return Err(io::Error::other("records are missing"));
             }
-            return (self.verify_rest)(&mut self.body).map(|()| None);
+            return (self.verify_trailer)(&mut self.body).map(|()| None);
         }
-        let value_bytes = u32::from_le_bytes(self.array()?);
-        let pair = (self.field(key_bytes)?, self.field(value_bytes)?);
+        let value_bytes = u32::from_le_bytes(self.read_array()?);
+        let pair = (self.read_field(key_bytes)?, self.read_field(value_bytes)?);
         self.count += 1;
         Ok(Some(pair))
     }
 
-    fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+    fn read_array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.body.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 
-    fn field(&mut self, length: u32) -> io::Result<Vec<u8>> {
+    fn read_field(&mut self, length: u32) -> io::Result<Vec<u8>> {
         if length > MAX_FIELD_BYTES {
             return Err(io::Error::other("its length is beyond the limit"));
         }
@@ -68,8 +68,8 @@ impl<R: Read> Pairs<R> {
     }
 }
 
-impl<R: Read> Iterator for Pairs<R> {
-    type Item = io::Result<Pair>;
+impl<R: Read> Iterator for KeyValueReader<R> {
+    type Item = io::Result<KeyValuePair>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.ended {

@@ -1,13 +1,13 @@
 //! How one stored value looks: a format marker, a checksum over key and value, the value.
 
 /// Format marker of every value this version writes.
-const MARKER: u8 = 1;
-const HEAD: usize = 5;
+const FORMAT_MARKER: u8 = 1;
+const HEADER_BYTES: usize = 5;
 
 /// Wraps a value for storage.
 pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut sealed = Vec::with_capacity(HEAD + value.len());
-    sealed.push(MARKER);
+    let mut sealed = Vec::with_capacity(HEADER_BYTES + value.len());
+    sealed.push(FORMAT_MARKER);
     sealed.extend_from_slice(&checksum(key, value).to_le_bytes());
     sealed.extend_from_slice(value);
     sealed
@@ -15,13 +15,13 @@ pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
 
 /// Gives the value back, or says why it cannot be trusted.
 pub(crate) fn open<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], String> {
-    let Some((head, value)) = sealed.split_at_checked(HEAD) else {
+    let Some((header, value)) = sealed.split_at_checked(HEADER_BYTES) else {
         return Err(format!("{} bytes are too few", sealed.len()));
     };
-    if head[0] != MARKER {
-        return Err(format!("format {} is unknown", head[0]));
+    if header[0] != FORMAT_MARKER {
+        return Err(format!("format {} is unknown", header[0]));
     }
-    let stored = u32::from_le_bytes([head[1], head[2], head[3], head[4]]);
+    let stored = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
     let found = checksum(key, value);
     if stored != found {
         return Err(format!(

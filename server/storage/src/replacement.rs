@@ -12,23 +12,23 @@ use std::{
 
 use crate::{FileError, atomic_file::sync_dir};
 
-const PREPARED: &str = "replacement.new";
-const DECIDED: &str = "replacement";
+const PREPARED_DIR: &str = "replacement.new";
+const COMMITTED_DIR: &str = "replacement";
 const ARCHIVE_PREFIX: &str = "replaced-";
 const NAME_FILE: &str = "name";
 /// Everything that a replacement covers. The identity goes last: until then the directory is still the old manager's.
-const COVERED: [&str; 4] = ["state", "log", "snapshots", "identity.json"];
+const REPLACED_ITEMS: [&str; 4] = ["state", "log", "snapshots", "identity.json"];
 
 /// New content of a data directory, not yet in force. Whoever makes one holds the directory's lock.
 #[derive(Debug)]
-pub struct Replacement {
+pub struct DataDirReplacement {
     data_dir: PathBuf,
 }
 
-impl Replacement {
+impl DataDirReplacement {
     /// Begins one, and forgets what an interrupted attempt had prepared. `name` becomes part of the archive's name.
     pub fn begin(data_dir: &Path, name: &str) -> Result<Self, FileError> {
-        let prepared = data_dir.join(PREPARED);
+        let prepared = data_dir.join(PREPARED_DIR);
         remove_tree(&prepared)?;
         fs::create_dir(&prepared).map_err(FileError::of("create", &prepared))?;
         crate::write_atomic(&prepared.join(NAME_FILE), name.as_bytes())?;
@@ -39,20 +39,20 @@ impl Replacement {
 
     /// Where the new content is put: `log`, `snapshots`, `identity.json`, each durable before [`Self::commit`].
     pub fn path(&self) -> PathBuf {
-        self.data_dir.join(PREPARED)
+        self.data_dir.join(PREPARED_DIR)
     }
 
     /// Puts it in force. Says where the old content is kept, if there was any.
     pub fn commit(self) -> Result<Option<PathBuf>, FileError> {
-        self.decide()?;
-        carry_out(&self.data_dir)
+        self.mark_committed()?;
+        apply_committed(&self.data_dir)
     }
 
-    fn decide(&self) -> Result<(), FileError> {
+    fn mark_committed(&self) -> Result<(), FileError> {
         let prepared = self.path();
         sync_tree(&prepared)?;
-        let decided = self.data_dir.join(DECIDED);
-        fs::rename(&prepared, &decided).map_err(FileError::of("rename to", &decided))?;
+        let committed = self.data_dir.join(COMMITTED_DIR);
+        fs::rename(&prepared, &committed).map_err(FileError::of("rename to", &committed))?;
         sync_dir(&self.data_dir)
     }
 }
@@ -60,60 +60,69 @@ impl Replacement {
 /// Carries out a replacement that was decided and interrupted, and forgets one that was not decided. To be called
 /// under the directory's lock before anything in it is read.
 pub fn finish_replacement(data_dir: &Path) -> Result<Option<PathBuf>, FileError> {
-    remove_tree(&data_dir.join(PREPARED))?;
-    carry_out(data_dir)
+    remove_tree(&data_dir.join(PREPARED_DIR))?;
+    apply_committed(data_dir)
 }
 
 /// Whether a replacement was decided that nobody has carried out yet.
 pub fn is_replacement_pending(data_dir: &Path) -> bool {
-    data_dir.join(DECIDED).exists()
+    data_dir.join(COMMITTED_DIR).exists()
 }
 
-fn carry_out(data_dir: &Path) -> Result<Option<PathBuf>, FileError> {
-    let decided = data_dir.join(DECIDED);
-    if !decided.exists() {
+fn apply_committed(data_dir: &Path) -> Result<Option<PathBuf>, FileError> {
+    let committed = data_dir.join(COMMITTED_DIR);
+    if !committed.exists() {
         return Ok(None);
     }
-    let name_file = decided.join(NAME_FILE);
+    let name_file = committed.join(NAME_FILE);
     let name = match fs::read_to_string(&name_file) {
         Ok(name) => name,
         // It is removed last, so everything else is in its place.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            remove_tree(&decided)?;
+            remove_tree(&committed)?;
             sync_dir(data_dir)?;
             return Ok(None);
         }
         Err(error) => return Err(FileError::of("read", &name_file)(error)),
     };
     let archive = data_dir.join(format!("{ARCHIVE_PREFIX}{name}"));
-    for item in COVERED {
-        move_item(data_dir, &decided, &archive, item)?;
+    for item in REPLACED_ITEMS {
+        move_item(data_dir, &committed, &archive, item)?;
     }
     fs::remove_file(&name_file).map_err(FileError::of("remove", &name_file))?;
-    remove_tree(&decided)?;
+    remove_tree(&committed)?;
     sync_dir(data_dir)?;
     Ok(archive.exists().then_some(archive))
 }
 
 /// The old one into the archive, then the new one into its place. The records (`state`) have no new one: they are
 /// rebuilt from the snapshot.
-fn move_item(data_dir: &Path, decided: &Path, archive: &Path, item: &str) -> Result<(), FileError> {
-    let (new, current, old) = (decided.join(item), data_dir.join(item), archive.join(item));
-    let waiting = new.exists();
-    if !waiting && old.exists() {
+fn move_item(
+    data_dir: &Path,
+    committed: &Path,
+    archive: &Path,
+    item: &str,
+) -> Result<(), FileError> {
+    let (new, current, old) = (
+        committed.join(item),
+        data_dir.join(item),
+        archive.join(item),
+    );
+    let has_new = new.exists();
+    if !has_new && old.exists() {
         return Ok(());
     }
-    let replaced = waiting || item == COVERED[0];
+    let replaced = has_new || item == REPLACED_ITEMS[0];
     if replaced && current.exists() {
         fs::create_dir_all(archive).map_err(FileError::of("create", archive))?;
         fs::rename(&current, &old).map_err(FileError::of("rename to", &old))?;
         sync_dir(archive)?;
     }
-    if waiting {
+    if has_new {
         fs::rename(&new, &current).map_err(FileError::of("rename to", &current))?;
     }
     sync_dir(data_dir)?;
-    sync_dir(decided)
+    sync_dir(committed)
 }
 
 fn remove_tree(path: &Path) -> Result<(), FileError> {
@@ -155,8 +164,8 @@ mod tests {
         dir
     }
 
-    fn prepare(dir: &Path) -> Replacement {
-        let replacement = Replacement::begin(dir, "xyz").unwrap();
+    fn prepare(dir: &Path) -> DataDirReplacement {
+        let replacement = DataDirReplacement::begin(dir, "xyz").unwrap();
         for item in ["log", "snapshots"] {
             fs::create_dir(replacement.path().join(item)).unwrap();
             fs::write(replacement.path().join(item).join("content"), "new").unwrap();
@@ -171,7 +180,7 @@ mod tests {
             .to_vec()
     }
 
-    fn is_new(dir: &Path) {
+    fn assert_replaced(dir: &Path) {
         assert_eq!(content(dir), ["new"; 3]);
         assert!(
             !dir.join("state").exists(),
@@ -183,7 +192,7 @@ mod tests {
             fs::read_to_string(dir.join("group-secret")).unwrap(),
             "stays"
         );
-        assert!(!dir.join(PREPARED).exists() && !dir.join(DECIDED).exists());
+        assert!(!dir.join(PREPARED_DIR).exists() && !dir.join(COMMITTED_DIR).exists());
     }
 
     #[test]
@@ -191,19 +200,19 @@ mod tests {
         let dir = old_directory();
         let archive = prepare(dir.path()).commit().unwrap();
         assert_eq!(archive, Some(dir.path().join("replaced-xyz")));
-        is_new(dir.path());
+        assert_replaced(dir.path());
         assert_eq!(finish_replacement(dir.path()).unwrap(), None);
-        is_new(dir.path());
+        assert_replaced(dir.path());
     }
 
     #[test]
-    fn one_that_was_not_decided_is_forgotten() {
+    fn an_uncommitted_replacement_is_discarded() {
         let dir = old_directory();
         drop(prepare(dir.path()));
         assert!(!is_replacement_pending(dir.path()));
         finish_replacement(dir.path()).unwrap();
         assert_eq!(content(dir.path()), ["old"; 3]);
-        assert!(!dir.path().join(PREPARED).exists());
+        assert!(!dir.path().join(PREPARED_DIR).exists());
     }
 
     #[test]
@@ -216,31 +225,31 @@ mod tests {
     /// Every prefix of the steps, as a crash leaves it, then the next start.
     #[test]
     fn a_crash_between_any_two_steps_ends_with_the_new_content() {
-        let steps: Vec<(String, String)> = COVERED
+        let steps: Vec<(String, String)> = REPLACED_ITEMS
             .iter()
             .flat_map(|item| {
                 let archive = (item.to_string(), format!("replaced-xyz/{item}"));
-                let place = (format!("{DECIDED}/{item}"), item.to_string());
-                [archive, place]
+                let install = (format!("{COMMITTED_DIR}/{item}"), item.to_string());
+                [archive, install]
             })
-            .filter(|(from, _)| *from != format!("{DECIDED}/state"))
+            .filter(|(from, _)| *from != format!("{COMMITTED_DIR}/state"))
             .collect();
         for done in 0..=steps.len() {
             let dir = old_directory();
-            prepare(dir.path()).decide().unwrap();
+            prepare(dir.path()).mark_committed().unwrap();
             assert!(is_replacement_pending(dir.path()));
             fs::create_dir(dir.path().join("replaced-xyz")).unwrap();
             for (from, to) in &steps[..done] {
                 fs::rename(dir.path().join(from), dir.path().join(to)).unwrap();
             }
             finish_replacement(dir.path()).unwrap();
-            is_new(dir.path());
+            assert_replaced(dir.path());
         }
         let dir = old_directory();
-        prepare(dir.path()).decide().unwrap();
-        carry_out(dir.path()).unwrap();
-        fs::create_dir(dir.path().join(DECIDED)).unwrap();
+        prepare(dir.path()).mark_committed().unwrap();
+        apply_committed(dir.path()).unwrap();
+        fs::create_dir(dir.path().join(COMMITTED_DIR)).unwrap();
         finish_replacement(dir.path()).unwrap();
-        is_new(dir.path());
+        assert_replaced(dir.path());
     }
 }

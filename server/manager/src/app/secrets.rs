@@ -70,7 +70,9 @@ pub fn check_secrets(settings: &Settings) -> anyhow::Result<()> {
 }
 
 fn belongs_to_group(data_dir: &std::path::Path) -> bool {
-    let identity = krakend_storage::Identity::load(data_dir).ok().flatten();
+    let identity = krakend_storage::ManagerIdentity::load(data_dir)
+        .ok()
+        .flatten();
     identity.is_some_and(|it| it.group_id.is_some())
         || krakend_storage::is_replacement_pending(data_dir)
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use krakend_raft::{DiskFigures, Durations, GroupStatus, StateView};
+use krakend_raft::{DiskFigures, GroupStatus, HistogramSnapshot, StateView};
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge},
@@ -173,14 +173,14 @@ fn disk(figures: &DiskFigures, registry: &mut Registry) {
 
 /// What was counted elsewhere, in seconds.
 #[derive(Debug)]
-struct Histogram(Durations);
+struct Histogram(HistogramSnapshot);
 
 impl Histogram {
     /// Upper bounds, and how many lie between each and the one below.
     fn buckets(&self) -> Vec<(f64, u64)> {
         let bounded = BOUNDS_MS.map(|ms| {
             let bound = Duration::from_millis(ms);
-            (bound.as_secs_f64(), self.0.at_most(bound))
+            (bound.as_secs_f64(), self.0.count_at_most(bound))
         });
         let all = bounded.into_iter().chain([(f64::INFINITY, self.0.count())]);
         let mut below = 0;
@@ -202,18 +202,18 @@ impl EncodeMetric for Histogram {
 
 #[cfg(test)]
 mod tests {
-    use krakend_storage::Meter;
+    use krakend_storage::DurationHistogram;
 
     use super::*;
 
     #[test]
     fn durations_are_a_histogram_in_seconds() {
-        let meter = Meter::default();
+        let meter = DurationHistogram::default();
         for ms in [3, 4, 60_000] {
-            meter.note(Duration::from_millis(ms));
+            meter.record(Duration::from_millis(ms));
         }
         let mut registry = Registry::default();
-        let histogram = Histogram(meter.figures());
+        let histogram = Histogram(meter.snapshot());
         registry.register("log_fsync_seconds", "How long", histogram);
         let mut page = String::new();
         prometheus_client::encoding::text::encode(&mut page, &registry).expect("text");

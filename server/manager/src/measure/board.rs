@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_raft::{Durations, MemberPace};
+use krakend_raft::{HistogramSnapshot, MemberPace};
 use uuid::Uuid;
 
 use super::{
@@ -32,8 +32,8 @@ pub struct Reading {
     /// UTC.
     pub now_ms: u64,
     pub me: Uuid,
-    pub syncs: Durations,
-    pub commits: Durations,
+    pub syncs: HistogramSnapshot,
+    pub commits: HistogramSnapshot,
     /// Since the start.
     pub packets: Packets,
     pub last_index: u64,
@@ -44,12 +44,12 @@ pub struct Reading {
 
 #[derive(Debug)]
 pub struct Board {
-    syncs: Window<Durations>,
+    syncs: Window<HistogramSnapshot>,
     packets: Window<Packets>,
     pub heard: Heard,
     leading: Option<Leading>,
     /// Commits as it followed last: all since then are of the term that it leads now.
-    followed: Durations,
+    followed: HistogramSnapshot,
     /// The last hour, by minute.
     minutes: BTreeMap<u64, Minute>,
     spread: Spread,
@@ -63,10 +63,10 @@ pub struct Board {
 #[derive(Debug)]
 struct Leading {
     /// Commits and the last index.
-    lately: Window<(Durations, u64)>,
+    lately: Window<(HistogramSnapshot, u64)>,
     minute: u64,
     /// Commits as the minute before began, and as this one did.
-    begins: [Durations; 2],
+    begins: [HistogramSnapshot; 2],
     /// What another leader measured in this minute.
     before_us: Option<u64>,
 }
@@ -74,11 +74,11 @@ struct Leading {
 impl Board {
     pub fn new(now: Instant) -> Self {
         Self {
-            syncs: Window::new(LATELY, now, Durations::default()),
+            syncs: Window::new(LATELY, now, HistogramSnapshot::default()),
             packets: Window::new(DAY, now, Packets::default()),
             heard: Heard::default(),
             leading: None,
-            followed: Durations::default(),
+            followed: HistogramSnapshot::default(),
             minutes: BTreeMap::new(),
             spread: Spread::default(),
             reports: BTreeMap::new(),
@@ -191,7 +191,7 @@ impl Board {
     }
 
     /// Writes the present minute as far as it has come. Returns the newest commits, and entries a second.
-    fn note_minute(&mut self, reading: &Reading) -> (Durations, Option<f64>) {
+    fn note_minute(&mut self, reading: &Reading) -> (HistogramSnapshot, Option<f64>) {
         let now = reading.now_ms / 60_000;
         let mark = || (reading.commits.clone(), reading.last_index);
         let mut leading = self.leading.take().unwrap_or_else(|| Leading {
@@ -247,7 +247,7 @@ fn is_fresh(at: Instant, now: Instant) -> bool {
     now.saturating_duration_since(at) < SILENT
 }
 
-fn p99_us(durations: &Durations) -> Option<u64> {
+fn p99_us(durations: &HistogramSnapshot) -> Option<u64> {
     let quantile = durations.quantile(0.99)?;
     Some(quantile.as_micros() as u64)
 }

@@ -298,12 +298,12 @@ fn gives_room(command: &Command) -> bool {
 fn keep_reserve(dir: &Path, space: DiskSpace, reserve: u64) {
     let bytes = RESERVE_FILE_BYTES.min(reserve / 4);
     let file = ReserveFile::new(dir, bytes);
-    let taken = file.is_taken();
+    let taken = file.is_allocated();
     let done = if taken && space.available < bytes {
         tracing::warn!("the disk is full: releasing the reserve file for essential writes");
-        file.give_up()
+        file.release()
     } else if !taken && bytes > 0 && space.available >= reserve + 2 * bytes {
-        file.take()
+        file.allocate()
     } else {
         Ok(())
     };

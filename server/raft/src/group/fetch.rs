@@ -100,7 +100,7 @@ async fn fetch_from(
 pub(super) async fn reconcile(
     log: &LogStore,
     snapshot: LogPosition,
-) -> Result<(), krakend_storage::LogError> {
+) -> Result<(), krakend_storage::LogStoreError> {
     let at = log.read(snapshot.index, snapshot.index + 1, 0).await?;
     if at.first().is_some_and(|entry| entry.position != snapshot) {
         let summary = log.summary().await?;

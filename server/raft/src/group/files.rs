@@ -8,8 +8,9 @@
 use std::{path::Path, sync::Arc};
 
 use krakend_storage::{
-    DataDirLock, Grant, GrantMember, Identity, LogError, LogOwner, LogPosition, LogSettings,
-    SnapshotFiles, StateError, SyncFault, finish_replacement, set_aside,
+    DataDirLock, DiskFaultInjector, GrantMember, LogOwnership, LogPosition, LogSettings,
+    LogStoreError, ManagerIdentity, MembershipGrant, SnapshotFiles, StateStoreError,
+    finish_replacement, quarantine_files,
 };
 
 use super::{GroupConfig, check, known};
@@ -29,7 +30,7 @@ const STATE: [&str; 2] = ["state", "snapshots"];
 /// What lies on disk, opened and verified.
 pub(crate) struct Opened {
     pub lock: Option<DataDirLock>,
-    pub identity: Identity,
+    pub identity: ManagerIdentity,
     pub log: LogStore,
     pub files: SnapshotFiles,
     pub shared: Arc<Shared>,
@@ -43,9 +44,9 @@ pub(crate) struct Opened {
 /// Blocks while it reads everything.
 pub(super) fn open(config: &GroupConfig) -> Result<Opened, OpenError> {
     let dir = &config.data_dir;
-    let lock = DataDirLock::take(dir)?;
-    finish_replacement(dir).map_err(StateError::from)?;
-    let mut identity = Identity::load_or_create(dir)?;
+    let lock = DataDirLock::acquire(dir)?;
+    finish_replacement(dir).map_err(StateStoreError::from)?;
+    let mut identity = ManagerIdentity::load_or_create(dir)?;
     let known = known::read(dir);
     let own = &config.manager.raft_address;
     let others = known::others(&config.peers, &known, identity.manager_id, own);
@@ -60,7 +61,7 @@ pub(super) fn open(config: &GroupConfig) -> Result<Opened, OpenError> {
     identity.save_copy(dir)?;
     if check::is_marked(dir) {
         let reason = "the state differed from the majority's";
-        let aside = set_aside(dir, &STATE, reason)?;
+        let aside = quarantine_files(dir, &STATE, reason)?;
         tracing::error!(
             "{reason}: it was set aside in {}, and is rebuilt from log and snapshots of the others",
             aside.display()
@@ -87,25 +88,25 @@ pub(super) fn open(config: &GroupConfig) -> Result<Opened, OpenError> {
 
 fn open_log(
     dir: &Path,
-    identity: &Identity,
-    fault: &Option<SyncFault>,
+    identity: &ManagerIdentity,
+    fault: &Option<DiskFaultInjector>,
 ) -> Result<LogStore, OpenError> {
     let log = dir.join("log");
-    let damaged = |reason: String| LogError::Damaged {
+    let damaged = |reason: String| LogStoreError::Damaged {
         file: log.clone(),
         offset: 0,
         reason,
     };
     match identity.log_owner(dir)? {
-        LogOwner::Ours => {}
-        LogOwner::Foreign(owner) => {
+        LogOwnership::Ours => {}
+        LogOwnership::Foreign(owner) => {
             return Err(damaged(format!(
                 "it belongs to manager {owner}, this is manager {}",
                 identity.manager_id
             ))
             .into());
         }
-        LogOwner::Missing => {
+        LogOwnership::Missing => {
             return Err(
                 damaged("this manager belongs to a group, and its log is gone".into()).into(),
             );
@@ -133,22 +134,22 @@ fn small_files() -> Option<usize> {
 /// group keeps its id.
 fn begin_anew(
     dir: &Path,
-    old: Identity,
+    old: ManagerIdentity,
     others: &[String],
-    damage: LogError,
-) -> Result<Identity, OpenError> {
+    damage: LogStoreError,
+) -> Result<ManagerIdentity, OpenError> {
     let Some(group_id) = old.group_id else {
-        let aside = set_aside(dir, &SET_ASIDE, &damage.to_string())?;
+        let aside = quarantine_files(dir, &SET_ASIDE, &damage.to_string())?;
         tracing::error!(%damage, "a log that is not this manager's was set aside in {}", aside.display());
         return Ok(old);
     };
     if others.is_empty() {
         return Err(OpenError::DamagedAlone(damage));
     }
-    let aside = set_aside(dir, &SET_ASIDE, &damage.to_string())?;
-    let mut identity = Identity::fresh();
+    let aside = quarantine_files(dir, &SET_ASIDE, &damage.to_string())?;
+    let mut identity = ManagerIdentity::generate();
     // Given to the group beforehand: its leader speaks to us before we know that we were let in.
-    identity.grant = Some(Grant {
+    identity.grant = Some(MembershipGrant {
         group_id,
         initiator: identity.manager_id,
         round: 0,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use krakend_storage::{Grant, Identity};
+use krakend_storage::{ManagerIdentity, MembershipGrant};
 use openraft::{
     EntryPayload,
     async_runtime::WatchReceiver,
@@ -260,7 +260,7 @@ impl Inner {
         let initiator = identity.manager_id;
         self.local.change(|identity| {
             if identity.group_id.is_none() {
-                identity.grant = Some(Grant {
+                identity.grant = Some(MembershipGrant {
                     group_id: theirs,
                     initiator,
                     round: 0,
@@ -376,7 +376,7 @@ fn unheard(missing: &[String]) -> String {
 }
 
 /// Whether a manager has asked to be let into a group that was there before, and is not known to be in it.
-fn asks_to_join(identity: &Identity) -> bool {
+fn asks_to_join(identity: &ManagerIdentity) -> bool {
     let grant = identity.grant.as_ref();
     grant.is_some_and(|it| it.members.is_empty())
 }

@@ -26,7 +26,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use krakend_storage::{Grant, GrantMember, Identity, IdentityError};
+use krakend_storage::{GrantMember, IdentityError, ManagerIdentity, MembershipGrant};
 use uuid::Uuid;
 
 use super::{
@@ -48,7 +48,7 @@ impl Inner {
     /// before it asked them. What it has granted since, it has granted to somebody who knew better.
     pub(super) async fn initiate(
         &self,
-        seen: &Identity,
+        seen: &ManagerIdentity,
         found: &Found,
         expect: usize,
     ) -> Result<Step, FormError> {
@@ -73,7 +73,7 @@ impl Inner {
         }
         let grant = match &identity.grant {
             Some(grant) if grant.initiator == me && grant.members == members => grant.clone(),
-            older => Grant {
+            older => MembershipGrant {
                 group_id: rt::new_id(),
                 initiator: me,
                 round: older.as_ref().map_or(1, |older| older.round + 1),
@@ -92,7 +92,7 @@ impl Inner {
     }
 
     /// With those who have granted it: usually all that were found.
-    async fn begin(&self, found: &Found, grant: &Grant) -> Result<Step, FormError> {
+    async fn begin(&self, found: &Found, grant: &MembershipGrant) -> Result<Step, FormError> {
         let granted = found
             .values()
             .filter(|(_, it)| grant.members.contains(&member(it)));
@@ -108,7 +108,7 @@ impl Inner {
     }
 
     /// `None` when all have granted, else the first reason why not.
-    async fn ask_grants(&self, found: &Found, grant: &Grant) -> Option<String> {
+    async fn ask_grants(&self, found: &Found, grant: &MembershipGrant) -> Option<String> {
         let request = GrantRequest {
             group_id: grant.group_id,
             initiator: grant.initiator,
@@ -147,7 +147,12 @@ impl Inner {
 
     /// Whether the group that this manager has granted will never begin: its initiator gives it up for the one that is
     /// asked for, or is gone.
-    async fn is_void(&self, peers: &[String], given: &Grant, asked: &GrantRequest) -> bool {
+    async fn is_void(
+        &self,
+        peers: &[String],
+        given: &MembershipGrant,
+        asked: &GrantRequest,
+    ) -> bool {
         // The one that asks holds its lock, and has said by its round which of its groups counts.
         if given.initiator == asked.initiator {
             return false;
@@ -199,7 +204,7 @@ impl Inner {
                 me.manager_id, given.initiator
             ));
         }
-        let grant = Grant {
+        let grant = MembershipGrant {
             group_id: request.group_id,
             initiator: request.initiator,
             round: request.round,
@@ -213,7 +218,11 @@ impl Inner {
     }
 
     /// Durable on return. False where the group of an earlier promise has spoken to this manager since it was `seen`.
-    fn promise(&self, seen: &Identity, grant: Grant) -> Result<bool, IdentityError> {
+    fn promise(
+        &self,
+        seen: &ManagerIdentity,
+        grant: MembershipGrant,
+    ) -> Result<bool, IdentityError> {
         let mut is_same = false;
         self.local.change(|identity| {
             is_same = identity == seen;
@@ -241,7 +250,7 @@ fn member(found: &ProbeReply) -> GrantMember {
     }
 }
 
-fn own(identity: &Identity) -> GrantMember {
+fn own(identity: &ManagerIdentity) -> GrantMember {
     GrantMember {
         manager_id: identity.manager_id,
         store_id: identity.store_id,
@@ -249,21 +258,21 @@ fn own(identity: &Identity) -> GrantMember {
 }
 
 /// What this manager has granted, or had granted, for the group that it knows as its own.
-fn granted(identity: &Identity) -> Option<&Grant> {
+fn granted(identity: &ManagerIdentity) -> Option<&MembershipGrant> {
     let grant = identity.grant.as_ref()?;
     let is_own = identity.group_id.is_none_or(|it| it == grant.group_id);
     (is_own && !grant.members.is_empty()).then_some(grant)
 }
 
 /// The group that this manager is to begin: all have granted it.
-fn noted(identity: &Identity) -> Option<&Grant> {
+fn noted(identity: &ManagerIdentity) -> Option<&MembershipGrant> {
     identity.group_id?;
     granted(identity).filter(|it| it.initiator == identity.manager_id)
 }
 
 /// The promise that stands against what is asked for. One to itself is void as long as it is not noted, and so is an earlier one
 /// to the same initiator.
-fn bound<'a>(identity: &'a Identity, request: &GrantRequest) -> Option<&'a Grant> {
+fn bound<'a>(identity: &'a ManagerIdentity, request: &GrantRequest) -> Option<&'a MembershipGrant> {
     granted(identity).filter(|given| {
         given.group_id != request.group_id
             && given.initiator != identity.manager_id

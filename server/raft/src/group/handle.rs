@@ -7,7 +7,7 @@ use std::{
 
 use krakend_domain::{ClusterEvent, ClusterState, Command, ManagerSecrets, SecretId};
 use krakend_proto::{manager::manager_peer_server::ManagerPeerServer, tls::ReloadableTls};
-use krakend_storage::{Durations, Identity};
+use krakend_storage::{HistogramSnapshot, ManagerIdentity};
 use tokio::{
     net::TcpListener,
     sync::{broadcast, watch},
@@ -79,7 +79,7 @@ impl GroupHandle {
     }
 
     /// Who this manager is.
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> ManagerIdentity {
         self.inner.local.identity()
     }
 
@@ -214,14 +214,14 @@ impl GroupHandle {
     }
 
     /// How long the log's fsyncs took since the start.
-    pub fn syncs(&self) -> Durations {
+    pub fn syncs(&self) -> HistogramSnapshot {
         self.inner.log.syncs()
     }
 
     /// How long proposals took while this manager led, since its start: from their arrival until they were committed and
     /// applied. What got no answer in time is not in it.
-    pub fn commits(&self) -> Durations {
-        self.inner.commits.figures()
+    pub fn commits(&self) -> HistogramSnapshot {
+        self.inner.commits.snapshot()
     }
 
     /// What the state's records take, uncompressed, as they were written last.

@@ -5,7 +5,7 @@ use std::{
 };
 
 use krakend_proto::tls::ReloadableTls;
-use krakend_storage::{DataDirLock, Meter, SnapshotFiles};
+use krakend_storage::{DataDirLock, DurationHistogram, SnapshotFiles};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 use tokio::{runtime::Handle, sync::watch};
 use uuid::Uuid;
@@ -46,7 +46,7 @@ pub(crate) struct Inner {
     pub(super) disk: watch::Sender<DiskFigures>,
     pub(super) proposals: Proposals,
     /// From a proposal's arrival here, at the leader, until it is committed and applied.
-    pub(super) commits: Meter,
+    pub(super) commits: DurationHistogram,
     /// Where linearizable reads wait for the leader's commit index.
     pub(super) reads: Gates<ReadIndex>,
     /// Whom this manager votes for.

@@ -5,7 +5,7 @@ use std::{
 };
 
 use krakend_proto::tls::ReloadableTls;
-use krakend_storage::{LogPosition, Meter, SyncFault};
+use krakend_storage::{DiskFaultInjector, DurationHistogram, LogPosition};
 use tokio::sync::{Semaphore, watch};
 
 use super::{
@@ -81,7 +81,7 @@ pub struct GroupConfig {
     /// How often the leader compares the managers' states.
     pub check_every: Duration,
     /// Lets tests fail the fsyncs of the log.
-    pub sync_fault: Option<SyncFault>,
+    pub sync_fault: Option<DiskFaultInjector>,
 }
 
 impl GroupConfig {
@@ -171,7 +171,7 @@ impl Inner {
             alarms: Alarms::new(clock),
             disk: watch::Sender::default(),
             proposals: Proposals::default(),
-            commits: Meter::default(),
+            commits: DurationHistogram::default(),
             reads: Gates::default(),
             votes,
             lines: Lines::default(),

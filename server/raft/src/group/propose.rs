@@ -126,7 +126,7 @@ impl Inner {
         let begun = Instant::now();
         let written = self.proposals.write(&self.raft, payload, deadline).await;
         if matches!(written, Ok(Ok(Ok(_)))) {
-            self.commits.note(begun.elapsed());
+            self.commits.record(begun.elapsed());
         }
         match written {
             Err(Late::TakenBack) => Attempt::Held(ProposeError::NotBegun),

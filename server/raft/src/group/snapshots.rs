@@ -121,7 +121,7 @@ fn due_after(every_bytes: u64, newest_bytes: u64) -> u64 {
 async fn look_for_damaged(inner: &Inner) {
     let (dir, files) = (inner.local.data_dir().to_owned(), inner.files.clone());
     let found = rt::spawn_blocking(move || {
-        let mut found = krakend_storage::set_aside_dirs(&dir).unwrap_or_default();
+        let mut found = krakend_storage::quarantine_dirs(&dir).unwrap_or_default();
         found.extend(files.damaged().unwrap_or_default());
         found
     });

@@ -8,7 +8,7 @@ use std::{
 };
 
 use krakend_proto::manager::{Handshake, Reply};
-use krakend_storage::{Identity, IdentityError};
+use krakend_storage::{IdentityError, ManagerIdentity};
 use tonic::Status;
 use uuid::Uuid;
 
@@ -34,7 +34,7 @@ const RELEASE: &str = env!("CARGO_PKG_VERSION");
 pub(crate) struct Local {
     data_dir: PathBuf,
     node: ManagerNode,
-    identity: Mutex<Identity>,
+    identity: Mutex<ManagerIdentity>,
     shared: Arc<Shared>,
     /// Where moved members are.
     pub(crate) book: AddressBook,
@@ -74,7 +74,7 @@ impl Local {
     pub(crate) fn new(
         data_dir: PathBuf,
         node: ManagerNode,
-        identity: Identity,
+        identity: ManagerIdentity,
         shared: Arc<Shared>,
         clock: Clock,
     ) -> Self {
@@ -98,11 +98,11 @@ impl Local {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Identity> {
+    fn lock(&self) -> MutexGuard<'_, ManagerIdentity> {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> ManagerIdentity {
         self.lock().clone()
     }
 
@@ -126,7 +126,10 @@ impl Local {
     }
 
     /// Changes the identity. Durable on return; on failure nothing has changed. Blocks for an fsync.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Identity)) -> Result<(), IdentityError> {
+    pub(crate) fn change(
+        &self,
+        change: impl FnOnce(&mut ManagerIdentity),
+    ) -> Result<(), IdentityError> {
         let mut identity = self.lock();
         let mut changed = identity.clone();
         change(&mut changed);
@@ -429,7 +432,7 @@ mod tests {
     #[test]
     fn who_does_not_fit_is_refused_before_anything_else_is_read() {
         let dir = tempfile::tempdir().expect("a directory");
-        let identity = Identity::load_or_create(dir.path()).expect("an identity");
+        let identity = ManagerIdentity::load_or_create(dir.path()).expect("an identity");
         let shared = Shared::new(crate::store::Current::default());
         let node = ManagerNode::default();
         let local = Local::new(

@@ -1,7 +1,9 @@
 use std::path::PathBuf;
 
 use krakend_domain::{CommandError, RecordDecodeError};
-use krakend_storage::{BackupError, FileError, IdentityError, LockError, LogError, SnapshotError};
+use krakend_storage::{
+    BackupError, DataDirLockError, FileError, IdentityError, LogStoreError, SnapshotError,
+};
 use uuid::Uuid;
 
 /// Work on a data directory, or on a backup, that was not done. The directory is as it was.
@@ -38,11 +40,11 @@ pub enum OfflineError {
     #[error(transparent)]
     Record(#[from] RecordDecodeError),
     #[error(transparent)]
-    Lock(#[from] LockError),
+    Lock(#[from] DataDirLockError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
-    Log(#[from] LogError),
+    Log(#[from] LogStoreError),
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]

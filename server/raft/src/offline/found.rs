@@ -7,7 +7,9 @@ use std::{
 use krakend_domain::{
     AuditActor, AuditChannel, ClusterState, Command, EpochCause, LogEntry, NewEpoch,
 };
-use krakend_storage::{Identity, LogPosition, LogSettings, LogStore, Replacement, SnapshotFiles};
+use krakend_storage::{
+    DataDirReplacement, LogPosition, LogSettings, LogStore, ManagerIdentity, SnapshotFiles,
+};
 use openraft::vote::RaftVote;
 use uuid::Uuid;
 
@@ -106,16 +108,16 @@ pub(super) async fn found(
         },
     };
     base.state.apply(index, &entry).result?;
-    let identity = Identity {
+    let identity = ManagerIdentity {
         manager_id: heir.manager_id,
         group_id: Some(group_id),
-        ..Identity::fresh()
+        ..ManagerIdentity::generate()
     };
     let member = Member {
         node: heir.node,
         store_id: identity.store_id,
     };
-    let replacement = Replacement::begin(data_dir, &group_id.simple().to_string())?;
+    let replacement = DataDirReplacement::begin(data_dir, &group_id.simple().to_string())?;
     let position = LogPosition { term, index };
     let dir = replacement.path();
     write_snapshot(&dir, position, &base.state, (heir.manager_id, member))?;

@@ -35,7 +35,7 @@ pub async fn restore(
     order: RestoreOrder,
 ) -> Result<Founded, OfflineError> {
     verify_empty(data_dir)?;
-    let _lock = DataDirLock::take(data_dir)?;
+    let _lock = DataDirLock::acquire(data_dir)?;
     verify_empty(data_dir)?;
     let meta = contents.meta;
     let name = file.file_name().unwrap_or_default().to_string_lossy();

@@ -2,7 +2,8 @@ use std::path::{Path, PathBuf};
 
 use krakend_domain::{ClusterState, LogEntry};
 use krakend_storage::{
-    DataDirLock, Identity, LogPosition, LogSettings, LogStore, SnapshotFiles, finish_replacement,
+    DataDirLock, LogPosition, LogSettings, LogStore, ManagerIdentity, SnapshotFiles,
+    finish_replacement,
 };
 use openraft::EntryPayload;
 use uuid::Uuid;
@@ -77,9 +78,9 @@ pub(super) async fn take(data_dir: &Path) -> Result<Surveyed, OfflineError> {
         return Err(OfflineError::NoDirectory { dir: dir() });
     }
     let no_group = || OfflineError::NoGroup { dir: dir() };
-    let lock = DataDirLock::take(data_dir)?;
+    let lock = DataDirLock::acquire(data_dir)?;
     finish_replacement(data_dir)?;
-    let identity = Identity::load(data_dir)?.ok_or_else(no_group)?;
+    let identity = ManagerIdentity::load(data_dir)?.ok_or_else(no_group)?;
     let group_id = identity.group_id.ok_or_else(no_group)?;
     let log = LogStore::open(&data_dir.join("log"), LogSettings::default())?;
     let replayed = replay(data_dir, &log).await;

@@ -1,7 +1,7 @@
 use std::{io, path::Path, time::Duration};
 
 use krakend_storage::{
-    Durations, LogError, LogPosition, LogRecord, LogSettings, LogSummary, VoteRecord,
+    HistogramSnapshot, LogPosition, LogRecord, LogSettings, LogStoreError, LogSummary, VoteRecord,
 };
 use tokio::sync::oneshot;
 
@@ -21,7 +21,7 @@ impl std::fmt::Debug for Disk {
 }
 
 impl LogStore {
-    pub(crate) fn open(dir: &Path, settings: LogSettings) -> Result<Self, LogError> {
+    pub(crate) fn open(dir: &Path, settings: LogSettings) -> Result<Self, LogStoreError> {
         krakend_storage::LogStore::open(dir, settings).map(Self::Real)
     }
 
@@ -29,7 +29,7 @@ impl LogStore {
         &self,
         records: Vec<LogRecord>,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
-    ) -> Result<(), LogError> {
+    ) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.append(records, done).await,
             Self::Simulated(disk) => {
@@ -39,14 +39,14 @@ impl LogStore {
         }
     }
 
-    pub(crate) async fn save_vote(&self, vote: VoteRecord) -> Result<(), LogError> {
+    pub(crate) async fn save_vote(&self, vote: VoteRecord) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.save_vote(vote).await,
             Self::Simulated(disk) => synced(disk, Change::Vote(vote)).await,
         }
     }
 
-    pub(crate) async fn save_committed(&self, committed: LogPosition) -> Result<(), LogError> {
+    pub(crate) async fn save_committed(&self, committed: LogPosition) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.save_committed(committed).await,
             Self::Simulated(disk) => {
@@ -56,14 +56,17 @@ impl LogStore {
         }
     }
 
-    pub(crate) async fn truncate_after(&self, keep: Option<LogPosition>) -> Result<(), LogError> {
+    pub(crate) async fn truncate_after(
+        &self,
+        keep: Option<LogPosition>,
+    ) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.truncate_after(keep).await,
             Self::Simulated(disk) => synced(disk, Change::TruncateAfter(keep)).await,
         }
     }
 
-    pub(crate) async fn purge(&self, upto: LogPosition) -> Result<(), LogError> {
+    pub(crate) async fn purge(&self, upto: LogPosition) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.purge(upto).await,
             Self::Simulated(disk) => synced(disk, Change::Purge(upto)).await,
@@ -75,24 +78,24 @@ impl LogStore {
         from: u64,
         to: u64,
         max_bytes: usize,
-    ) -> Result<Vec<LogRecord>, LogError> {
+    ) -> Result<Vec<LogRecord>, LogStoreError> {
         match self {
             Self::Real(log) => log.read(from, to, max_bytes).await,
             Self::Simulated(disk) => Ok(disk.read(from, to, max_bytes)),
         }
     }
 
-    pub(crate) async fn summary(&self) -> Result<LogSummary, LogError> {
+    pub(crate) async fn summary(&self) -> Result<LogSummary, LogStoreError> {
         match self {
             Self::Real(log) => log.summary().await,
             Self::Simulated(disk) => Ok(disk.summary()),
         }
     }
 
-    pub(crate) fn syncs(&self) -> Durations {
+    pub(crate) fn syncs(&self) -> HistogramSnapshot {
         match self {
-            Self::Real(log) => log.syncs(),
-            Self::Simulated(_) => Durations::default(),
+            Self::Real(log) => log.sync_durations(),
+            Self::Simulated(_) => HistogramSnapshot::default(),
         }
     }
 
@@ -110,13 +113,13 @@ impl LogStore {
     }
 }
 
-async fn synced(disk: &Disk, change: Change) -> Result<(), LogError> {
+async fn synced(disk: &Disk, change: Change) -> Result<(), LogStoreError> {
     let (done, synced) = oneshot::channel();
     let done = move |result| drop(done.send(result));
     disk.write(change, Some(Box::new(done)));
     match synced.await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) => Err(LogError::Poisoned(error.to_string())),
-        Err(_) => Err(LogError::Closed),
+        Ok(Err(error)) => Err(LogStoreError::Poisoned(error.to_string())),
+        Err(_) => Err(LogStoreError::Closed),
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use krakend_domain::{Command, Digest, TokenRecord, TokenRole};
-use krakend_storage::{DiskSpace, Identity, SnapshotFiles};
+use krakend_storage::{DiskSpace, ManagerIdentity, SnapshotFiles};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -73,7 +73,7 @@ fn node(place: Place) -> ManagerNode {
 
 /// Makes the data directory of a manager that is new, and says who it is.
 fn install(dir: &Path) -> Uuid {
-    let mut identity = Identity::fresh();
+    let mut identity = ManagerIdentity::generate();
     identity.manager_id = rt::new_id();
     identity.store_id = rt::new_id();
     std::fs::create_dir_all(dir).expect("a directory");
@@ -254,7 +254,7 @@ impl Machine {
     }
 
     async fn open(&self) -> Result<Opened, crate::error::OpenError> {
-        let identity = Identity::load_or_create(&self.0.dir)?;
+        let identity = ManagerIdentity::load_or_create(&self.0.dir)?;
         let files = SnapshotFiles::open(&self.0.dir.join("snapshots"))?;
         let snapshot = files.newest_verified(drop)?.map(|it| it.position);
         let current = self.0.disk.state();

@@ -12,7 +12,7 @@ use std::{
 };
 
 use krakend_domain::{ClusterState, RecordKey};
-use krakend_storage::{Record, StateError, StateStore};
+use krakend_storage::{StateRecord, StateStore, StateStoreError};
 
 use super::{
     Shared,
@@ -253,7 +253,7 @@ fn fail(shared: &Shared, reason: String) {
 /// everything is written anew, and there is no room for that.
 fn freeze(shared: &Shared, store: &StateStore) -> Result<Option<Current>, String> {
     if shared.state_trouble.reason().is_some()
-        && let Some(no_room) = store.no_room_to_replace()
+        && let Some(no_room) = store.replace_space_shortage()
     {
         return Err(no_room);
     }
@@ -269,7 +269,7 @@ fn freeze(shared: &Shared, store: &StateStore) -> Result<Option<Current>, String
     }))
 }
 
-fn write(store: &StateStore, frozen: Current) -> Result<(), StateError> {
+fn write(store: &StateStore, frozen: Current) -> Result<(), StateStoreError> {
     let Unwritten {
         keys, everything, ..
     } = frozen.unwritten;
@@ -282,7 +282,7 @@ fn write(store: &StateStore, frozen: Current) -> Result<(), StateError> {
             .iter()
             .map(|key| (key.to_bytes(), state.encode_record(key)));
         match store.write(&meta, changes) {
-            Err(error @ StateError::Open { .. }) => {
+            Err(error @ StateStoreError::Open { .. }) => {
                 tracing::warn!(%error, "rewriting the applied state");
             }
             written => return written,
@@ -294,7 +294,7 @@ fn write(store: &StateStore, frozen: Current) -> Result<(), StateError> {
 
 fn restore(
     meta: Option<&[u8]>,
-    records: &mut dyn Iterator<Item = Record>,
+    records: &mut dyn Iterator<Item = StateRecord>,
 ) -> Result<Current, String> {
     let Some(meta) = meta else {
         return Ok(Current::default());

@@ -50,7 +50,7 @@ fn times(place: &str) -> &'static [u64] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_anywhere_loses_nothing_that_was_acknowledged() {
-    for place in failpoint::PLACES {
+    for place in failpoint::NAMES {
         for nth in times(place) {
             let dir = tempfile::tempdir().unwrap();
             die_at(dir.path(), place, *nth);

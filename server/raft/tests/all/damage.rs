@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::support::*;
-use krakend_raft::{AlarmKind, GroupHandle, Identity, OpenError, SnapshotSettings};
+use krakend_raft::{AlarmKind, GroupHandle, ManagerIdentity, OpenError, SnapshotSettings};
 use uuid::Uuid;
 
 /// Snapshots as soon as anything was written, and hardly any log behind them.
@@ -231,7 +231,7 @@ async fn purged() -> (Vec<Manager>, usize, u64) {
 async fn without_state_and_snapshot_it_keeps_its_id_and_fetches_a_snapshot() {
     let (mut managers, target, n) = purged().await;
     let dir = managers[target].data_dir();
-    let before = Identity::load_or_create(&dir).unwrap();
+    let before = ManagerIdentity::load_or_create(&dir).unwrap();
     ruin(&dir.join("state"));
     for snapshot in files(&dir.join("snapshots"), "snapshot") {
         flip(&snapshot);
@@ -278,7 +278,7 @@ async fn a_snapshot_damaged_while_its_manager_runs_is_not_given_away() {
     let handle = managers[leads].handle();
     // Everything that the stopped one needs is purged here, too.
     let behind = managers[target].dir.path().join("data");
-    let last = Identity::load_or_create(&behind).unwrap();
+    let last = ManagerIdentity::load_or_create(&behind).unwrap();
     assert_eq!(last.group_id, handle.group_id());
     let reached = handle.status().last_log_index;
     let mut m = n;

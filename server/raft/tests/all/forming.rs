@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::support::*;
-use krakend_raft::{FormError, Identity, ProposeError, RaftRole, SnapshotSettings};
-use krakend_storage::{Grant, GrantMember};
+use krakend_raft::{FormError, ManagerIdentity, ProposeError, RaftRole, SnapshotSettings};
+use krakend_storage::{GrantMember, MembershipGrant};
 use uuid::Uuid;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,17 +41,17 @@ fn member(id: u128) -> GrantMember {
 }
 
 /// A manager that has crashed while the group was being formed; `promised` is what it had granted by then.
-async fn crashed(id: u128, promised: Option<&Grant>) -> Manager {
+async fn crashed(id: u128, promised: Option<&MembershipGrant>) -> Manager {
     let manager = Manager::new().await;
     let GrantMember {
         manager_id,
         store_id,
     } = member(id);
-    let identity = Identity {
+    let identity = ManagerIdentity {
         manager_id,
         store_id,
         grant: promised.cloned(),
-        ..Identity::fresh()
+        ..ManagerIdentity::generate()
     };
     std::fs::create_dir(manager.data_dir()).unwrap();
     identity.save(&manager.data_dir()).unwrap();
@@ -59,8 +59,8 @@ async fn crashed(id: u128, promised: Option<&Grant>) -> Manager {
 }
 
 /// The second asked the third and the ninth, and the ninth failed before it answered.
-fn half_granted() -> Grant {
-    Grant {
+fn half_granted() -> MembershipGrant {
+    MembershipGrant {
         group_id: Uuid::from_u128(77),
         initiator: Uuid::from_u128(2),
         round: 1,
@@ -280,7 +280,7 @@ async fn a_wiped_member_with_its_old_id_is_refused() {
     applied(&managers[wiped].handle(), seen.index).await;
     managers[wiped].crash().await;
     let dir = managers[wiped].data_dir();
-    let mut identity = krakend_raft::Identity::load_or_create(&dir).unwrap();
+    let mut identity = krakend_raft::ManagerIdentity::load_or_create(&dir).unwrap();
     let known = std::fs::read(dir.join("known-managers.json")).unwrap();
     std::fs::remove_dir_all(&dir).unwrap();
     std::fs::create_dir_all(&dir).unwrap();

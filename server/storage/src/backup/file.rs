@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{FileError, atomic_file::sync_dir};
 
-const TEMPORARY: &str = "part";
+const TEMP_SUFFIX: &str = "part";
 
 /// A backup on its way to its name: written beside it, readable by its owner only. Dropped without
 /// [`BackupFile::publish`], it leaves nothing behind.
@@ -22,7 +22,7 @@ pub struct BackupFile {
 
 /// The file cannot get its name. Nothing was replaced.
 #[derive(Debug, thiserror::Error)]
-pub enum TargetError {
+pub enum BackupTargetError {
     #[error("{} exists: name another file, or replace it with --force", file.display())]
     Exists { file: PathBuf },
     #[error("{} is a directory: name a file in it", file.display())]
@@ -33,19 +33,19 @@ pub enum TargetError {
 
 impl BackupFile {
     /// Begins a file that will be called `target`; `replace`: whether it may replace one of that name.
-    pub fn create(target: &Path, replace: bool) -> Result<Self, TargetError> {
+    pub fn create(target: &Path, replace: bool) -> Result<Self, BackupTargetError> {
         if target.is_dir() {
-            return Err(TargetError::Directory {
+            return Err(BackupTargetError::Directory {
                 file: target.into(),
             });
         }
         if !replace && target.symlink_metadata().is_ok() {
-            return Err(TargetError::Exists {
+            return Err(BackupTargetError::Exists {
                 file: target.into(),
             });
         }
         let mut name = target.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".{}.{TEMPORARY}", Uuid::new_v4().simple()));
+        name.push(format!(".{}.{TEMP_SUFFIX}", Uuid::new_v4().simple()));
         let temporary = target.with_file_name(name);
         let file = OpenOptions::new()
             .write(true)
@@ -66,7 +66,7 @@ impl BackupFile {
     }
 
     /// Gives it its name. Durable on return: file and directory are fsynced.
-    pub fn publish(self, replace: bool) -> Result<(), TargetError> {
+    pub fn publish(self, replace: bool) -> Result<(), BackupTargetError> {
         self.file
             .sync_all()
             .map_err(FileError::of("fsync", &self.temporary))?;
@@ -84,15 +84,15 @@ impl BackupFile {
     }
 
     /// A link fails where the name is taken, also when somebody took it a moment ago; a rename would not.
-    fn publish_new(&self) -> Result<(), TargetError> {
-        let taken = || TargetError::Exists {
+    fn publish_new(&self) -> Result<(), BackupTargetError> {
+        let exists_error = || BackupTargetError::Exists {
             file: self.target.clone(),
         };
         match fs::hard_link(&self.temporary, &self.target) {
             Ok(()) => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(taken()),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists_error()),
             // Some file systems have no links.
-            Err(_) if self.target.symlink_metadata().is_ok() => Err(taken()),
+            Err(_) if self.target.symlink_metadata().is_ok() => Err(exists_error()),
             Err(_) => Ok(fs::rename(&self.temporary, &self.target)
                 .map_err(FileError::of("rename to", &self.target))?),
         }
@@ -100,8 +100,8 @@ impl BackupFile {
 }
 
 impl Write for BackupFile {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        self.file.write(piece)
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -11,17 +11,17 @@ mod reader;
 mod tests;
 mod writer;
 
-pub use file::{BackupFile, TargetError};
+pub use file::{BackupFile, BackupTargetError};
 pub use reader::{BackupError, BackupReader};
 pub use writer::{BackupWriter, WrittenBackup};
 
 const MAGIC: &[u8; 8] = b"KRKNBKUP";
 const FORMAT: u32 = 1;
 /// Comes before the digest.
-const CLOSING: &[u8; 8] = b"KRKNBEND";
+const TRAILER_MAGIC: &[u8; 8] = b"KRKNBEND";
 const DIGEST_BYTES: usize = 32;
-const TAIL_BYTES: usize = CLOSING.len() + DIGEST_BYTES;
+const TRAILER_BYTES: usize = TRAILER_MAGIC.len() + DIGEST_BYTES;
 /// Magic, format, length of the metadata, its CRC-32.
-const FIXED_HEAD_BYTES: usize = 20;
+const FIXED_HEADER_BYTES: usize = 20;
 /// Longest metadata that is believed, in bytes.
 const MAX_META_BYTES: u32 = 1024 * 1024;

@@ -2,9 +2,9 @@ use std::{fs, io::Write, os::unix::fs::PermissionsExt, path::Path};
 
 use super::*;
 
-type Records = Vec<(Vec<u8>, Vec<u8>)>;
+type KeyValuePairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn records(count: u32) -> Records {
+fn records(count: u32) -> KeyValuePairs {
     (0..count)
         .map(|n| (n.to_be_bytes().to_vec(), format!("value {n}").into_bytes()))
         .collect()
@@ -18,7 +18,7 @@ fn backup(count: u32) -> (Vec<u8>, WrittenBackup) {
     writer.finish().unwrap()
 }
 
-fn read(path: &Path) -> Result<Records, BackupError> {
+fn read(path: &Path) -> Result<KeyValuePairs, BackupError> {
     BackupReader::open(path)?.collect()
 }
 
@@ -36,7 +36,7 @@ fn a_backup_comes_back_with_its_metadata_length_and_digest() {
         (reader.bytes(), reader.sha256())
     );
     assert_eq!(
-        reader.collect::<Result<Records, _>>().unwrap(),
+        reader.collect::<Result<KeyValuePairs, _>>().unwrap(),
         records(1000)
     );
     assert_eq!(backup(1000).0, content, "equal states give equal bytes");
@@ -51,7 +51,7 @@ fn a_backup_cut_anywhere_is_refused() {
         fs::write(&path, &content[..length]).unwrap();
         match read(&path).unwrap_err() {
             BackupError::Truncated { bytes, .. } => assert_eq!(bytes, length as u64),
-            BackupError::NoBackup { .. } => assert_eq!(length, 0),
+            BackupError::NotABackup { .. } => assert_eq!(length, 0),
             error => panic!("cut at {length}: {error}"),
         }
     }
@@ -68,14 +68,14 @@ fn any_flipped_bit_is_refused() {
         fs::write(&path, &flipped).unwrap();
         let error = read(&path).expect_err(&format!("bit {bit}"));
         let byte = bit / 8;
-        let fits = match error {
-            BackupError::NoBackup { .. } => byte < 8,
+        let is_expected = match error {
+            BackupError::NotABackup { .. } => byte < 8,
             BackupError::UnknownFormat { .. } => (8..12).contains(&byte),
-            BackupError::Truncated { .. } => byte >= content.len() - TAIL_BYTES,
+            BackupError::Truncated { .. } => byte >= content.len() - TRAILER_BYTES,
             BackupError::Digest { .. } => true,
             _ => false,
         };
-        assert!(fits, "bit {bit}: {error}");
+        assert!(is_expected, "bit {bit}: {error}");
     }
 }
 
@@ -90,7 +90,7 @@ fn bytes_behind_the_end_are_refused() {
 }
 
 #[test]
-fn other_files_are_named_as_such() {
+fn other_files_and_unknown_formats_get_their_own_errors() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("other");
     for content in [
@@ -100,7 +100,7 @@ fn other_files_are_named_as_such() {
     ] {
         fs::write(&path, content).unwrap();
         let error = read(&path).unwrap_err();
-        assert!(matches!(error, BackupError::NoBackup { .. }), "{error}");
+        assert!(matches!(error, BackupError::NotABackup { .. }), "{error}");
     }
     let mut newer = backup(1).0;
     newer[8] = 2;
@@ -115,18 +115,18 @@ fn a_well_digested_file_with_nonsense_inside_is_refused() {
     let path = dir.path().join("nonsense.backup");
     let (content, _) = backup(3);
     // The body is not a frame; the digest is made to fit.
-    let mut wrong = content[..content.len() - TAIL_BYTES - 8].to_vec();
-    wrong.extend_from_slice(CLOSING);
+    let mut corrupted = content[..content.len() - TRAILER_BYTES - 8].to_vec();
+    corrupted.extend_from_slice(TRAILER_MAGIC);
     use sha2::Digest as _;
-    let digest = sha2::Sha256::digest(&wrong);
-    wrong.extend_from_slice(&digest);
-    fs::write(&path, wrong).unwrap();
+    let digest = sha2::Sha256::digest(&corrupted);
+    corrupted.extend_from_slice(&digest);
+    fs::write(&path, corrupted).unwrap();
     let error = read(&path).unwrap_err();
     assert!(matches!(error, BackupError::Malformed { .. }), "{error}");
 }
 
 #[test]
-fn a_file_gets_its_name_whole_and_replaces_nothing_unasked() {
+fn a_backup_is_published_atomically_and_overwrites_only_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("kept.backup");
     let mut file = BackupFile::create(&target, false).unwrap();
@@ -154,7 +154,7 @@ fn a_name_that_was_taken_meanwhile_is_not_replaced() {
     fs::write(&target, "somebody else's").unwrap();
     assert!(matches!(
         file.publish(false),
-        Err(TargetError::Exists { .. })
+        Err(BackupTargetError::Exists { .. })
     ));
     assert_eq!(fs::read(&target).unwrap(), b"somebody else's");
 }

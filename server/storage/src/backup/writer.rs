@@ -2,15 +2,15 @@ use std::io::{self, Write};
 
 use sha2::{Digest as _, Sha256};
 
-use super::{CLOSING, FORMAT, MAGIC, MAX_META_BYTES};
-use crate::pairs::{END, MAX_FIELD_BYTES};
+use super::{FORMAT, MAGIC, MAX_META_BYTES, TRAILER_MAGIC};
+use crate::pairs::{END_MARKER, MAX_FIELD_BYTES};
 
 /// Speed matters more than size: a leader writes this while it serves.
-const LEVEL: i32 = 1;
+const COMPRESSION_LEVEL: i32 = 1;
 
 /// Writes one backup to anything, record by record; it keeps no more than a compression window in memory.
 pub struct BackupWriter<W: Write> {
-    body: zstd::Encoder<'static, Hashed<W>>,
+    body: zstd::Encoder<'static, HashingWriter<W>>,
     count: u64,
 }
 
@@ -25,30 +25,30 @@ pub struct WrittenBackup {
 impl<W: Write> BackupWriter<W> {
     /// Writes the head. What `meta` means is the caller's.
     pub fn begin(out: W, meta: &[u8]) -> io::Result<Self> {
-        let length = length_of("metadata", meta, MAX_META_BYTES)?;
-        let mut head = Vec::with_capacity(super::FIXED_HEAD_BYTES + meta.len());
-        head.extend_from_slice(MAGIC);
-        head.extend_from_slice(&FORMAT.to_le_bytes());
-        head.extend_from_slice(&length.to_le_bytes());
-        head.extend_from_slice(meta);
-        let checksum = crc32fast::hash(&head);
-        head.extend_from_slice(&checksum.to_le_bytes());
-        let mut out = Hashed {
+        let length = checked_length("metadata", meta, MAX_META_BYTES)?;
+        let mut header = Vec::with_capacity(super::FIXED_HEADER_BYTES + meta.len());
+        header.extend_from_slice(MAGIC);
+        header.extend_from_slice(&FORMAT.to_le_bytes());
+        header.extend_from_slice(&length.to_le_bytes());
+        header.extend_from_slice(meta);
+        let checksum = crc32fast::hash(&header);
+        header.extend_from_slice(&checksum.to_le_bytes());
+        let mut out = HashingWriter {
             out,
             hash: Sha256::new(),
             bytes: 0,
         };
-        out.write_all(&head)?;
+        out.write_all(&header)?;
         Ok(Self {
-            body: zstd::Encoder::new(out, LEVEL)?,
+            body: zstd::Encoder::new(out, COMPRESSION_LEVEL)?,
             count: 0,
         })
     }
 
     /// Adds one record. The caller keeps the order.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        let key_bytes = length_of("a key", key, MAX_FIELD_BYTES)?;
-        let value_bytes = length_of("a value", value, MAX_FIELD_BYTES)?;
+        let key_bytes = checked_length("a key", key, MAX_FIELD_BYTES)?;
+        let value_bytes = checked_length("a value", value, MAX_FIELD_BYTES)?;
         self.body.write_all(&key_bytes.to_le_bytes())?;
         self.body.write_all(&value_bytes.to_le_bytes())?;
         self.body.write_all(key)?;
@@ -59,10 +59,10 @@ impl<W: Write> BackupWriter<W> {
 
     /// Completes the backup and hands the output back; flushing or fsyncing that is the caller's.
     pub fn finish(mut self) -> io::Result<(W, WrittenBackup)> {
-        self.body.write_all(&END.to_le_bytes())?;
+        self.body.write_all(&END_MARKER.to_le_bytes())?;
         self.body.write_all(&self.count.to_le_bytes())?;
         let mut out = self.body.finish()?;
-        out.write_all(CLOSING)?;
+        out.write_all(TRAILER_MAGIC)?;
         let digest = out.hash.clone().finalize();
         out.write_all(&digest)?;
         let written = WrittenBackup {
@@ -73,27 +73,27 @@ impl<W: Write> BackupWriter<W> {
     }
 }
 
-fn length_of(what: &str, bytes: &[u8], limit: u32) -> io::Result<u32> {
+fn checked_length(field: &str, bytes: &[u8], limit: u32) -> io::Result<u32> {
     let length = u32::try_from(bytes.len()).ok();
     length.filter(|length| *length <= limit).ok_or_else(|| {
         io::Error::other(format!(
-            "{what} of {} bytes is beyond the {limit} that a backup holds",
+            "{field} of {} bytes is beyond the {limit} that a backup holds",
             bytes.len()
         ))
     })
 }
 
 /// Counts and digests what passes.
-struct Hashed<W> {
+struct HashingWriter<W> {
     out: W,
     hash: Sha256,
     bytes: u64,
 }
 
-impl<W: Write> Write for Hashed<W> {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        let written = self.out.write(piece)?;
-        self.hash.update(&piece[..written]);
+impl<W: Write> Write for HashingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.hash.update(&bytes[..written]);
         self.bytes += written as u64;
         Ok(written)
     }

@@ -3,14 +3,14 @@
 
 use std::{fs, io, path::Path};
 
-use super::{Identity, file};
+use super::{ManagerIdentity, file};
 use crate::{FileError, record, write_atomic};
 
 const LOG_DIR: &str = "log";
 const FILE: &str = "identity";
 
 /// `None` where there is no copy; the error says why it cannot be read.
-pub(super) fn read(dir: &Path) -> Result<Option<Identity>, String> {
+pub(super) fn read(dir: &Path) -> Result<Option<ManagerIdentity>, String> {
     let path = dir.join(LOG_DIR).join(FILE);
     let sealed = match fs::read(&path) {
         Ok(sealed) => sealed,
@@ -24,14 +24,14 @@ pub(super) fn read(dir: &Path) -> Result<Option<Identity>, String> {
 }
 
 /// Does nothing where there is no log.
-pub(super) fn write(dir: &Path, identity: &Identity) -> Result<(), FileError> {
+pub(super) fn write(dir: &Path, identity: &ManagerIdentity) -> Result<(), FileError> {
     let log = dir.join(LOG_DIR);
     if !log.is_dir() {
         return Ok(());
     }
     let sealed = record::seal(FILE.as_bytes(), &file::encode(identity));
     // Each start comes by here, also on a full disk.
-    if fs::read(log.join(FILE)).is_ok_and(|there| there == sealed) {
+    if fs::read(log.join(FILE)).is_ok_and(|existing| existing == sealed) {
         return Ok(());
     }
     write_atomic(&log.join(FILE), &sealed)

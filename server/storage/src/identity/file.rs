@@ -4,13 +4,13 @@ use std::{fs, io, path::Path};
 
 use serde_json::Value;
 
-use super::{FORMAT, Identity, IdentityError};
+use super::{FORMAT, IdentityError, ManagerIdentity};
 use crate::FileError;
 
 const CHECKSUM: &str = "checksum";
 
 /// `None` where there is no file.
-pub(super) fn read(path: &Path) -> Result<Option<Identity>, IdentityError> {
+pub(super) fn read(path: &Path) -> Result<Option<ManagerIdentity>, IdentityError> {
     match fs::read(path) {
         Ok(content) => decode(path, &content).map(Some),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -18,7 +18,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Identity>, IdentityError> {
     }
 }
 
-pub(super) fn decode(path: &Path, content: &[u8]) -> Result<Identity, IdentityError> {
+pub(super) fn decode(path: &Path, content: &[u8]) -> Result<ManagerIdentity, IdentityError> {
     let damaged = |reason: String| IdentityError::Damaged {
         path: path.into(),
         reason,
@@ -35,7 +35,7 @@ pub(super) fn decode(path: &Path, content: &[u8]) -> Result<Identity, IdentityEr
     let stored = value
         .as_object_mut()
         .and_then(|fields| fields.remove(CHECKSUM));
-    let identity: Identity =
+    let identity: ManagerIdentity =
         serde_json::from_value(value).map_err(|error| damaged(error.to_string()))?;
     if identity.format == 1 {
         return Ok(identity);
@@ -50,7 +50,7 @@ pub(super) fn decode(path: &Path, content: &[u8]) -> Result<Identity, IdentityEr
     }
 }
 
-pub(super) fn encode(identity: &Identity) -> Vec<u8> {
+pub(super) fn encode(identity: &ManagerIdentity) -> Vec<u8> {
     let mut value = to_value(identity);
     if let Some(fields) = value.as_object_mut() {
         fields.insert(CHECKSUM.into(), checksum(identity).into());
@@ -58,12 +58,12 @@ pub(super) fn encode(identity: &Identity) -> Vec<u8> {
     format!("{value:#}\n").into_bytes()
 }
 
-fn checksum(identity: &Identity) -> String {
+fn checksum(identity: &ManagerIdentity) -> String {
     let text = to_value(identity).to_string();
     format!("{:08x}", crc32fast::hash(text.as_bytes()))
 }
 
-fn to_value(identity: &Identity) -> Value {
+fn to_value(identity: &ManagerIdentity) -> Value {
     // Ids and numbers only: this cannot fail, and a null would not be read back.
     serde_json::to_value(identity).unwrap_or_default()
 }

@@ -20,7 +20,7 @@ const FORMAT: u32 = 2;
 /// Who a data directory belongs to. Made at the first start and kept for good.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Identity {
+pub struct ManagerIdentity {
     /// Format of this file.
     pub format: u32,
     /// The manager's id, independent of its address.
@@ -30,7 +30,7 @@ pub struct Identity {
     /// The group this manager belongs to. Never changes once set.
     pub group_id: Option<Uuid>,
     /// What this manager has promised while the group is being formed, or until it is certain to have joined one.
-    pub grant: Option<Grant>,
+    pub grant: Option<MembershipGrant>,
     /// Whom this manager was before its log or vote was damaged, oldest first. Empty once the group has given it that
     /// place again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -39,7 +39,7 @@ pub struct Identity {
 
 /// Whether a log directory is this identity's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogOwner {
+pub enum LogOwnership {
     /// It is, or there is no log yet and need not be.
     Ours,
     /// Somebody else's: of another manager, or of this one before it was wiped.
@@ -51,7 +51,7 @@ pub enum LogOwner {
 /// A promise to become a member of one certain group, given before that group exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Grant {
+pub struct MembershipGrant {
     pub group_id: Uuid,
     /// The manager that will initialise the group.
     pub initiator: Uuid,
@@ -80,9 +80,9 @@ pub enum IdentityError {
     File(#[from] FileError),
 }
 
-impl Identity {
+impl ManagerIdentity {
     /// Somebody new, in no group.
-    pub fn fresh() -> Self {
+    pub fn generate() -> Self {
         Self {
             format: FORMAT,
             manager_id: Uuid::new_v4(),
@@ -99,7 +99,7 @@ impl Identity {
         let path = dir.join(FILE);
         let damage = match file::read(&path) {
             Ok(None) => {
-                let fresh = Self::fresh();
+                let fresh = Self::generate();
                 fresh.save(dir)?;
                 return Ok(fresh);
             }
@@ -139,7 +139,7 @@ impl Identity {
     }
 
     /// Whose log lies in `dir`. Asked before the log is opened: opening makes a missing one.
-    pub fn log_owner(&self, dir: &Path) -> Result<LogOwner, IdentityError> {
+    pub fn log_owner(&self, dir: &Path) -> Result<LogOwnership, IdentityError> {
         let owner = match copy::read(dir) {
             Ok(owner) => owner,
             Err(reason) => {
@@ -148,13 +148,13 @@ impl Identity {
             }
         };
         if let Some(owner) = owner.filter(|owner| owner.store_id != self.store_id) {
-            return Ok(LogOwner::Foreign(owner.manager_id));
+            return Ok(LogOwnership::Foreign(owner.manager_id));
         }
         // The mark is written after the log was begun, and the group is joined after that. A log without a mark is
         // older than the marks.
         if self.group_id.is_some() && !copy::has_log(dir)? {
-            return Ok(LogOwner::Missing);
+            return Ok(LogOwnership::Missing);
         }
-        Ok(LogOwner::Ours)
+        Ok(LogOwnership::Ours)
     }
 }

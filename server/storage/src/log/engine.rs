@@ -18,20 +18,20 @@ use super::{LogPosition, LogSettings, VoteRecord};
 /// Longest entry that is believed: a length beyond this is damage, not a wish for memory.
 const MAX_PAYLOAD_BYTES: u32 = 64 * 1024 * 1024;
 /// Entries up to this length are read into as much room as they take.
-const EXACT_BYTES: u32 = 64 * 1024;
+const MAX_PREALLOCATED_BYTES: u32 = 64 * 1024;
 const READ_BUFFER_BYTES: usize = 1024 * 1024;
 
-pub(super) type Engine = RaftLog<EngineTypes>;
-pub(super) type EngineRecord = RaftLogRecord<EngineTypes>;
+pub(super) type LogEngine = RaftLog<LogEngineTypes>;
+pub(super) type LogEngineRecord = RaftLogRecord<LogEngineTypes>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct EngineTypes;
+pub(super) struct LogEngineTypes;
 
-impl Types for EngineTypes {
+impl Types for LogEngineTypes {
     type LogId = (u64, u64);
-    type LogPayload = Payload;
+    type LogPayload = EntryPayload;
     type Vote = VoteRecord;
-    type Callback = SyncDone;
+    type Callback = FsyncCallback;
     type UserData = String;
 
     fn log_index(log_id: &Self::LogId) -> u64 {
@@ -44,24 +44,24 @@ impl Types for EngineTypes {
 }
 
 /// Runs on the engine's thread after the fsync.
-pub(super) struct SyncDone(pub Box<dyn FnOnce(io::Result<()>) + Send>);
+pub(super) struct FsyncCallback(pub Box<dyn FnOnce(io::Result<()>) + Send>);
 
-impl Callback for SyncDone {
+impl Callback for FsyncCallback {
     fn send(self, result: io::Result<()>) {
         (self.0)(result);
     }
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Payload(pub Bytes);
+pub(super) struct EntryPayload(pub Bytes);
 
-impl Encode for Payload {
+impl Encode for EntryPayload {
     fn encode<W: Write>(&self, mut writer: W) -> io::Result<usize> {
         write_bytes(&mut writer, &self.0)
     }
 }
 
-impl Decode for Payload {
+impl Decode for EntryPayload {
     fn decode<R: Read>(mut reader: R) -> io::Result<Self> {
         read_bytes(&mut reader).map(|bytes| Self(bytes.into()))
     }
@@ -98,9 +98,9 @@ fn write_bytes(writer: &mut impl Write, bytes: &[u8]) -> io::Result<usize> {
         .ok()
         .filter(|length| *length <= MAX_PAYLOAD_BYTES)
         .ok_or_else(|| io::Error::other("an entry above 64 MiB cannot be logged"))?;
-    let head = length.encode(&mut *writer)?;
+    let header_bytes = length.encode(&mut *writer)?;
     writer.write_all(bytes)?;
-    Ok(head + bytes.len())
+    Ok(header_bytes + bytes.len())
 }
 
 fn read_bytes(reader: &mut impl Read) -> io::Result<Vec<u8>> {
@@ -113,16 +113,16 @@ fn read_bytes(reader: &mut impl Read) -> io::Result<Vec<u8>> {
     }
     // Exact for what is usual, because many stay in memory; beyond that grown by what is there, so that a flipped length
     // does not allocate.
-    let mut bytes = Vec::with_capacity(length.min(EXACT_BYTES) as usize);
-    let found = reader.take(u64::from(length)).read_to_end(&mut bytes)?;
-    if found < length as usize {
+    let mut bytes = Vec::with_capacity(length.min(MAX_PREALLOCATED_BYTES) as usize);
+    let bytes_read = reader.take(u64::from(length)).read_to_end(&mut bytes)?;
+    if bytes_read < length as usize {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     Ok(bytes)
 }
 
 /// Opens the engine, which replays all of its files.
-pub(super) fn open(dir: &Path, settings: &LogSettings) -> io::Result<Engine> {
+pub(super) fn open(dir: &Path, settings: &LogSettings) -> io::Result<LogEngine> {
     let mut config = Config::new(dir.display());
     config.wal.read_buffer_size = Some(READ_BUFFER_BYTES);
     config.wal.chunk_max_size = Some(settings.file_bytes);

@@ -9,13 +9,13 @@ use std::{
 
 /// Makes fsyncs fail or hang, in tests of what follows from that.
 #[derive(Clone, Debug, Default)]
-pub struct SyncFault {
+pub struct DiskFaultInjector {
     failing: Arc<AtomicBool>,
     stalled: Arc<AtomicBool>,
     hanging: Arc<AtomicBool>,
 }
 
-impl SyncFault {
+impl DiskFaultInjector {
     /// From now on no fsync succeeds.
     pub fn fail(&self) {
         self.failing.store(true, Ordering::SeqCst);
@@ -31,7 +31,7 @@ impl SyncFault {
         self.hanging.store(hanging, Ordering::SeqCst);
     }
 
-    pub(super) fn hang(&self) {
+    pub(super) fn block_if_hanging(&self) {
         wait_while(&self.hanging);
     }
 
@@ -44,8 +44,8 @@ impl SyncFault {
     }
 }
 
-fn wait_while(set: &AtomicBool) {
-    while set.load(Ordering::SeqCst) {
+fn wait_while(flag: &AtomicBool) {
+    while flag.load(Ordering::SeqCst) {
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -1,11 +1,10 @@
 //! The Raft log: entries are appended at once, one fsync is in flight, and the next covers everything since.
 
-mod busy;
 mod engine;
 mod fault;
-mod opened;
-mod owner;
 mod position;
+mod shared_log;
+mod stall_tracker;
 mod store;
 mod tail;
 #[cfg(test)]
@@ -13,7 +12,8 @@ mod tests;
 mod thread;
 mod vote_file;
 mod watermark;
+mod writer;
 
-pub use fault::SyncFault;
+pub use fault::DiskFaultInjector;
 pub use position::{LogPosition, LogRecord, LogSummary, VoteRecord};
 pub use store::{LogSettings, LogStore};

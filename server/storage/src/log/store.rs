@@ -9,18 +9,18 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    LogPosition, LogRecord, LogSummary, SyncFault, VoteRecord,
-    engine::{self, Engine},
-    opened::Log,
-    owner::Owner,
+    DiskFaultInjector, LogPosition, LogRecord, LogSummary, VoteRecord,
+    engine::{self, LogEngine},
+    shared_log::SharedRaftLog,
     tail,
-    thread::{self, Command},
+    thread::{self, LogCommand},
     vote_file, watermark,
+    writer::LogWriter,
 };
-use crate::{Durations, FileError, LogError, Meter};
+use crate::{DurationHistogram, FileError, HistogramSnapshot, LogStoreError};
 
 /// Calls that may wait for the log thread.
-const QUEUE: usize = 4096;
+const COMMAND_QUEUE_CAPACITY: usize = 4096;
 
 /// Sizes, in bytes.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct LogSettings {
     /// A log file is closed above this, and deleted once everything in it is purged.
     pub file_bytes: usize,
     /// Lets tests fail the next fsync.
-    pub fault: Option<SyncFault>,
+    pub fault: Option<DiskFaultInjector>,
 }
 
 impl Default for LogSettings {
@@ -47,39 +47,39 @@ impl Default for LogSettings {
 /// before them is done before them.
 #[derive(Clone, Debug)]
 pub struct LogStore {
-    commands: mpsc::Sender<Command>,
-    owner: Arc<Owner>,
+    commands: mpsc::Sender<LogCommand>,
+    shared: Arc<SharedRaftLog>,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
-    meter: Arc<Meter>,
+    sync_durations: Arc<DurationHistogram>,
 }
 
 impl LogStore {
     /// Opens the log in `dir`, verifies it, and starts its thread. Blocks while it reads.
-    pub fn open(dir: &Path, settings: LogSettings) -> Result<Self, LogError> {
+    pub fn open(dir: &Path, settings: LogSettings) -> Result<Self, LogStoreError> {
         // The engine complains about every file in its directory that is not its own.
         let wal = dir.join("wal");
         fs::create_dir_all(&wal).map_err(FileError::of("create", &wal))?;
         let fsynced = watermark::read(dir)?;
         tail::verify(&wal, fsynced)?;
-        let log = engine::open(&wal, &settings).map_err(|error| LogError::Open {
+        let log = engine::open(&wal, &settings).map_err(|error| LogStoreError::Open {
             dir: wal.clone(),
             reason: error.to_string(),
         })?;
-        verify_beginning(&wal, &log)?;
-        let second_vote = vote_file::read(dir)?;
-        let (commands, queue) = mpsc::channel(QUEUE);
-        let meter = Arc::<Meter>::default();
-        let owner = Log::open(dir.into(), log, settings, meter.clone(), second_vote)?;
-        let owned = owner.clone();
+        verify_first_entry(&wal, &log)?;
+        let file_vote = vote_file::read(dir)?;
+        let (commands, queue) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
+        let sync_durations = Arc::<DurationHistogram>::default();
+        let shared = LogWriter::open(dir.into(), log, settings, sync_durations.clone(), file_vote)?;
+        let thread_shared = shared.clone();
         let thread = std::thread::Builder::new()
             .name("raft-log".into())
-            .spawn(move || thread::run(&owned, queue))
+            .spawn(move || thread::run(&thread_shared, queue))
             .map_err(FileError::of("start the log thread for", dir))?;
         Ok(Self {
             commands,
-            owner,
+            shared,
             thread: Arc::new(Mutex::new(Some(thread))),
-            meter,
+            sync_durations,
         })
     }
 
@@ -88,37 +88,38 @@ impl LogStore {
         &self,
         records: Vec<LogRecord>,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
-    ) -> Result<(), LogError> {
+    ) -> Result<(), LogStoreError> {
         let mut records = records;
-        match self.owner.append_now(&mut records, Box::new(done)) {
+        match self.shared.try_append(&mut records, Box::new(done)) {
             Ok(()) => Ok(()),
             Err(done) => {
-                self.owner.busy.queue_append();
-                self.send(Command::Append { records, done }).await
+                self.shared.stalls.queue_append();
+                self.send(LogCommand::Append { records, done }).await
             }
         }
     }
 
     /// Durable on return, twice: in the log and in a file of its own.
-    pub async fn save_vote(&self, vote: VoteRecord) -> Result<(), LogError> {
-        self.ask(|done| Command::SaveVote { vote, done }).await?
+    pub async fn save_vote(&self, vote: VoteRecord) -> Result<(), LogStoreError> {
+        self.call(|done| LogCommand::SaveVote { vote, done })
+            .await?
     }
 
     /// Notes what is committed. Written with the next entries: it only shortens recovery.
-    pub async fn save_committed(&self, committed: LogPosition) -> Result<(), LogError> {
-        self.owner.note_committed(committed);
+    pub async fn save_committed(&self, committed: LogPosition) -> Result<(), LogStoreError> {
+        self.shared.set_committed(committed);
         Ok(())
     }
 
     /// Removes everything after `keep`, or everything. Durable on return.
-    pub async fn truncate_after(&self, keep: Option<LogPosition>) -> Result<(), LogError> {
-        self.ask(|done| Command::TruncateAfter { keep, done })
+    pub async fn truncate_after(&self, keep: Option<LogPosition>) -> Result<(), LogStoreError> {
+        self.call(|done| LogCommand::TruncateAfter { keep, done })
             .await?
     }
 
     /// Removes everything up to `upto`, inclusive. Durable on return.
-    pub async fn purge(&self, upto: LogPosition) -> Result<(), LogError> {
-        self.ask(|done| Command::Purge { upto, done }).await?
+    pub async fn purge(&self, upto: LogPosition) -> Result<(), LogStoreError> {
+        self.call(|done| LogCommand::Purge { upto, done }).await?
     }
 
     /// Entries of `from..to`, in order. Ends early when `max_bytes` are reached, but not before the first entry.
@@ -127,8 +128,8 @@ impl LogStore {
         from: u64,
         to: u64,
         max_bytes: usize,
-    ) -> Result<Vec<LogRecord>, LogError> {
-        self.ask(|reply| Command::Read {
+    ) -> Result<Vec<LogRecord>, LogStoreError> {
+        self.call(|reply| LogCommand::Read {
             from,
             to,
             max_bytes,
@@ -138,24 +139,24 @@ impl LogStore {
     }
 
     /// The ends of the log.
-    pub async fn summary(&self) -> Result<LogSummary, LogError> {
-        self.ask(|reply| Command::Summary { reply }).await
+    pub async fn summary(&self) -> Result<LogSummary, LogStoreError> {
+        self.call(|reply| LogCommand::Summary { reply }).await
     }
 
     /// How long fsyncs took since the start.
-    pub fn syncs(&self) -> Durations {
-        self.meter.figures()
+    pub fn sync_durations(&self) -> HistogramSnapshot {
+        self.sync_durations.snapshot()
     }
 
     /// How long something has been waiting for the disk: an fsync, whatever the log thread does, or appends behind that.
     /// Zero while nothing is.
     pub fn stalled_for(&self) -> Duration {
-        self.owner.busy.longest()
+        self.shared.stalls.longest_wait()
     }
 
     /// Writes what is left, fsyncs and stops the thread. Later calls fail with [`LogError::Closed`].
     pub async fn close(&self) {
-        let stopped = self.ask(|done| Command::Stop { done }).await;
+        let stopped = self.call(|done| LogCommand::Stop { done }).await;
         if stopped.is_ok() {
             let thread = self
                 .thread
@@ -169,25 +170,25 @@ impl LogStore {
         }
     }
 
-    async fn send(&self, command: Command) -> Result<(), LogError> {
+    async fn send(&self, command: LogCommand) -> Result<(), LogStoreError> {
         self.commands
             .send(command)
             .await
-            .map_err(|_| LogError::Closed)
+            .map_err(|_| LogStoreError::Closed)
     }
 
-    async fn ask<T>(
+    async fn call<T>(
         &self,
-        command: impl FnOnce(oneshot::Sender<T>) -> Command,
-    ) -> Result<T, LogError> {
-        let (reply, answer) = oneshot::channel();
+        command: impl FnOnce(oneshot::Sender<T>) -> LogCommand,
+    ) -> Result<T, LogStoreError> {
+        let (reply, response) = oneshot::channel();
         self.send(command(reply)).await?;
-        answer.await.map_err(|_| LogError::Closed)
+        response.await.map_err(|_| LogStoreError::Closed)
     }
 }
 
 /// The oldest file may be missing without a gap between the others; then the first entries after the purged ones are.
-fn verify_beginning(wal: &Path, log: &Engine) -> Result<(), LogError> {
+fn verify_first_entry(wal: &Path, log: &LogEngine) -> Result<(), LogStoreError> {
     let state = log.log_state();
     let Some(last) = state.last().map(|id| id.1) else {
         return Ok(());
@@ -202,7 +203,7 @@ fn verify_beginning(wal: &Path, log: &Engine) -> Result<(), LogError> {
         Some(Err(error)) => error.to_string(),
         None => "the log file that held it is gone".into(),
     };
-    Err(LogError::Damaged {
+    Err(LogStoreError::Damaged {
         file: wal.into(),
         offset: 0,
         reason: format!("entry {first} cannot be read: {reason}"),

@@ -15,8 +15,8 @@ use std::{
 
 use raft_log::codeq::Decode;
 
-use super::engine::EngineRecord;
-use crate::{FileError, LogError};
+use super::engine::LogEngineRecord;
+use crate::{FileError, LogStoreError};
 
 /// One log file and the offset it starts at: that is its name.
 struct LogFile {
@@ -25,13 +25,13 @@ struct LogFile {
 }
 
 /// Verifies every record of every log file, and cuts a torn tail. Says how many bytes were cut.
-pub(super) fn verify(dir: &Path, watermark: u64) -> Result<u64, LogError> {
+pub(super) fn verify(dir: &Path, watermark: u64) -> Result<u64, LogStoreError> {
     let mut files = log_files(dir)?;
-    let begun = take_begun(&mut files, watermark)?;
+    let unwritten_start = pop_unwritten(&mut files, watermark)?;
     let Some(newest) = files.pop() else {
         return match watermark {
             0 => Ok(0),
-            _ => Err(LogError::Damaged {
+            _ => Err(LogStoreError::Damaged {
                 file: dir.into(),
                 offset: 0,
                 reason: format!("there is no log file, but {watermark} bytes had been fsynced"),
@@ -42,33 +42,33 @@ pub(super) fn verify(dir: &Path, watermark: u64) -> Result<u64, LogError> {
         let next = files.get(n + 1).unwrap_or(&newest);
         verify_closed(file, next.start)?;
     }
-    verify_newest(&newest, watermark, begun)
+    verify_newest(&newest, watermark, unwritten_start)
 }
 
 /// Takes away the files at the end that were made and never written, which the engine deletes. Where the first of them begins.
-fn take_begun(files: &mut Vec<LogFile>, watermark: u64) -> Result<Option<u64>, LogError> {
-    let mut begun = None;
+fn pop_unwritten(files: &mut Vec<LogFile>, watermark: u64) -> Result<Option<u64>, LogStoreError> {
+    let mut unwritten_start = None;
     while let [_, .., newest] = files.as_slice()
         && newest.start >= watermark
         && is_unwritten(&newest.path)?
     {
-        begun = Some(newest.start);
+        unwritten_start = Some(newest.start);
         files.pop();
     }
-    Ok(begun)
+    Ok(unwritten_start)
 }
 
 /// Some file systems give a file its length before its content: then it is full of zeros.
-fn is_unwritten(path: &Path) -> Result<bool, LogError> {
+fn is_unwritten(path: &Path) -> Result<bool, LogStoreError> {
     let content = fs::read(path).map_err(FileError::of("read", path))?;
     Ok(content.iter().all(|byte| *byte == 0))
 }
 
 /// A file that another one with content follows is complete: all of it is valid, and the next begins where it ends.
-fn verify_closed(file: &LogFile, next_start: u64) -> Result<(), LogError> {
+fn verify_closed(file: &LogFile, next_start: u64) -> Result<(), LogStoreError> {
     let content = fs::read(&file.path).map_err(FileError::of("read", &file.path))?;
     let prefix = valid_prefix(&content);
-    let damaged = |reason: String| LogError::Damaged {
+    let damaged = |reason: String| LogStoreError::Damaged {
         file: file.path.clone(),
         offset: prefix.bytes as u64,
         reason,
@@ -89,13 +89,17 @@ fn verify_closed(file: &LogFile, next_start: u64) -> Result<(), LogError> {
 }
 
 /// The newest file with content. It may be shorter than where the next one was begun, and not longer.
-fn verify_newest(file: &LogFile, watermark: u64, begun: Option<u64>) -> Result<u64, LogError> {
+fn verify_newest(
+    file: &LogFile,
+    watermark: u64,
+    unwritten_start: Option<u64>,
+) -> Result<u64, LogStoreError> {
     let (start, path) = (file.start, &file.path);
     let content = fs::read(path).map_err(FileError::of("read", path))?;
     let prefix = valid_prefix(&content);
     let valid = prefix.bytes;
     let end = start + valid as u64;
-    let damaged = |reason: String| LogError::Damaged {
+    let damaged = |reason: String| LogStoreError::Damaged {
         file: path.clone(),
         offset: valid as u64,
         reason,
@@ -109,7 +113,7 @@ fn verify_newest(file: &LogFile, watermark: u64, begun: Option<u64>) -> Result<u
             None => format!("the log ends at offset {end}, but {watermark} bytes had been fsynced"),
         }));
     }
-    if let Some(next) = begun.filter(|next| *next < end) {
+    if let Some(next) = unwritten_start.filter(|next| *next < end) {
         return Err(damaged(format!(
             "it ends at offset {end}, but the next log file begins at {next}"
         )));
@@ -117,14 +121,14 @@ fn verify_newest(file: &LogFile, watermark: u64, begun: Option<u64>) -> Result<u
     let Some(failure) = prefix.failure else {
         return Ok(0);
     };
-    if let Some(next) = next_valid(&content, valid + 1) {
+    if let Some(next) = find_valid_record(&content, valid + 1) {
         return Err(damaged(format!(
             "record {} does not decode ({failure}), but a valid record follows at byte {next}",
             prefix.records
         )));
     }
-    let cut = (content.len() - valid) as u64;
-    tracing::warn!(file = %path.display(), offset = valid, bytes = cut, "cutting a record that was being written when the manager stopped; it was never acknowledged");
+    let truncated_bytes = (content.len() - valid) as u64;
+    tracing::warn!(file = %path.display(), offset = valid, bytes = truncated_bytes, "cutting a record that was being written when the manager stopped; it was never acknowledged");
     let file = OpenOptions::new()
         .write(true)
         .open(path)
@@ -132,16 +136,16 @@ fn verify_newest(file: &LogFile, watermark: u64, begun: Option<u64>) -> Result<u
     file.set_len(valid as u64)
         .and_then(|()| file.sync_all())
         .map_err(FileError::of("cut", path))?;
-    Ok(cut)
+    Ok(truncated_bytes)
 }
 
 /// The log files, oldest first.
-fn log_files(dir: &Path) -> Result<Vec<LogFile>, LogError> {
+fn log_files(dir: &Path) -> Result<Vec<LogFile>, LogStoreError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).map_err(FileError::of("list", dir))? {
         let path = entry.map_err(FileError::of("list", dir))?.path();
         let name = path.file_name().and_then(|name| name.to_str());
-        if let Some(start) = name.and_then(start_of) {
+        if let Some(start) = name.and_then(parse_start_offset) {
             files.push(LogFile { start, path });
         }
     }
@@ -149,25 +153,25 @@ fn log_files(dir: &Path) -> Result<Vec<LogFile>, LogError> {
     Ok(files)
 }
 
-fn start_of(name: &str) -> Option<u64> {
+fn parse_start_offset(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("r-")?.strip_suffix(".wal")?;
     digits.replace('_', "").parse().ok()
 }
 
 /// How much of a file decodes, and why the rest does not.
-struct Prefix {
+struct ValidLogPrefix {
     bytes: usize,
     records: usize,
     failure: Option<String>,
 }
 
-fn valid_prefix(content: &[u8]) -> Prefix {
+fn valid_prefix(content: &[u8]) -> ValidLogPrefix {
     let mut rest = content;
     let mut records = 0;
     while !rest.is_empty() {
         let before = rest;
-        if let Err(error) = EngineRecord::decode(&mut rest) {
-            return Prefix {
+        if let Err(error) = LogEngineRecord::decode(&mut rest) {
+            return ValidLogPrefix {
                 bytes: content.len() - before.len(),
                 records,
                 failure: Some(error.to_string()),
@@ -175,7 +179,7 @@ fn valid_prefix(content: &[u8]) -> Prefix {
         }
         records += 1;
     }
-    Prefix {
+    ValidLogPrefix {
         bytes: content.len(),
         records,
         failure: None,
@@ -183,10 +187,10 @@ fn valid_prefix(content: &[u8]) -> Prefix {
 }
 
 /// Where a whole record lies behind a torn one, if anywhere.
-fn next_valid(content: &[u8], from: usize) -> Option<usize> {
-    (from..content.len()).find(|at| {
-        let mut rest = &content[*at..];
+fn find_valid_record(content: &[u8], from: usize) -> Option<usize> {
+    (from..content.len()).find(|offset| {
+        let mut rest = &content[*offset..];
         // Record kinds are small big-endian numbers; the test spares most of the decoding.
-        rest.starts_with(&[0, 0, 0]) && EngineRecord::decode(&mut rest).is_ok()
+        rest.starts_with(&[0, 0, 0]) && LogEngineRecord::decode(&mut rest).is_ok()
     })
 }

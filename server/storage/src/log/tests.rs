@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::LogError;
+use crate::LogStoreError;
 
 fn position(term: u64, index: u64) -> LogPosition {
     LogPosition { term, index }
@@ -38,7 +38,7 @@ async fn append(log: &LogStore, records: Vec<LogRecord>) -> std::io::Result<()> 
     receiver.await.expect("the callback is always called")
 }
 
-fn open(dir: &Path) -> Result<LogStore, LogError> {
+fn open(dir: &Path) -> Result<LogStore, LogStoreError> {
     LogStore::open(dir, LogSettings::default())
 }
 
@@ -80,7 +80,7 @@ async fn a_read_ends_at_its_byte_limit_but_never_empty() {
 #[tokio::test]
 async fn nothing_is_acknowledged_after_a_failed_fsync() {
     let dir = tempfile::tempdir().unwrap();
-    let fault = SyncFault::default();
+    let fault = DiskFaultInjector::default();
     let settings = LogSettings {
         fault: Some(fault.clone()),
         ..LogSettings::default()
@@ -125,13 +125,16 @@ async fn a_flipped_bit_or_a_short_file_is_named_and_not_cut() {
         fs::write(&path, &damaged).unwrap();
         let error = open(dir.path()).unwrap_err();
         assert!(
-            matches!(&error, LogError::Damaged { file, .. } if *file == path),
+            matches!(&error, LogStoreError::Damaged { file, .. } if *file == path),
             "{error}"
         );
         assert_eq!(fs::read(&path).unwrap(), damaged);
     }
     fs::remove_file(&path).unwrap();
-    assert!(matches!(open(dir.path()), Err(LogError::Damaged { .. })));
+    assert!(matches!(
+        open(dir.path()),
+        Err(LogStoreError::Damaged { .. })
+    ));
 }
 
 #[tokio::test]
@@ -151,7 +154,7 @@ async fn the_newer_copy_of_the_vote_wins() {
 }
 
 /// A log in several small files.
-async fn several_files(dir: &Path) -> Vec<PathBuf> {
+async fn write_multi_file_log(dir: &Path) -> Vec<PathBuf> {
     let settings = LogSettings {
         file_bytes: 1000,
         ..LogSettings::default()
@@ -169,14 +172,14 @@ async fn several_files(dir: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 async fn a_flipped_bit_in_any_log_file_is_named_with_its_record() {
     let dir = tempfile::tempdir().unwrap();
-    for file in several_files(dir.path()).await {
+    for file in write_multi_file_log(dir.path()).await {
         let good = fs::read(&file).unwrap();
         let mut flipped = good.clone();
         flipped[good.len() * 2 / 3] ^= 4;
         fs::write(&file, &flipped).unwrap();
         let error = open(dir.path()).unwrap_err();
         assert!(
-            matches!(&error, LogError::Damaged { file: named, .. } if *named == file),
+            matches!(&error, LogStoreError::Damaged { file: reported, .. } if *reported == file),
             "{error}"
         );
         assert!(error.to_string().contains("record"), "{error}");
@@ -188,20 +191,20 @@ async fn a_flipped_bit_in_any_log_file_is_named_with_its_record() {
 #[tokio::test]
 async fn any_missing_log_file_is_noticed() {
     let dir = tempfile::tempdir().unwrap();
-    for file in several_files(dir.path()).await {
-        let away = dir.path().join("away");
-        fs::rename(&file, &away).unwrap();
+    for file in write_multi_file_log(dir.path()).await {
+        let moved = dir.path().join("away");
+        fs::rename(&file, &moved).unwrap();
         let error = open(dir.path()).unwrap_err();
         assert!(error.is_damage(), "{}: {error}", file.display());
-        fs::rename(&away, &file).unwrap();
+        fs::rename(&moved, &file).unwrap();
     }
     open(dir.path()).unwrap().close().await;
 }
 
 #[tokio::test]
-async fn a_read_that_does_not_return_is_a_disk_that_does_not_answer() {
+async fn a_hanging_read_counts_as_a_disk_stall() {
     let dir = tempfile::tempdir().unwrap();
-    let fault = SyncFault::default();
+    let fault = DiskFaultInjector::default();
     let settings = LogSettings {
         fault: Some(fault.clone()),
         ..LogSettings::default()
@@ -223,7 +226,7 @@ async fn a_read_that_does_not_return_is_a_disk_that_does_not_answer() {
 }
 
 /// What a log in several files has on disk while it is open: a kill leaves that, without the watermark of a clean stop.
-async fn killed(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+async fn files_after_kill(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let settings = LogSettings {
         file_bytes: 600,
         ..LogSettings::default()
@@ -257,7 +260,7 @@ fn log_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// These files and no others.
-fn put(dir: &Path, files: &[(&PathBuf, &[u8])]) {
+fn replace_log_files(dir: &Path, files: &[(&PathBuf, &[u8])]) {
     for path in log_files(dir) {
         fs::remove_file(path).unwrap();
     }
@@ -269,33 +272,33 @@ fn put(dir: &Path, files: &[(&PathBuf, &[u8])]) {
 
 /// The engine makes a file before the one in front of it is written to its end.
 #[tokio::test]
-async fn every_set_of_files_that_a_kill_leaves_while_a_file_is_begun_opens() {
+async fn the_log_opens_after_a_kill_at_any_point_of_a_file_rotation() {
     let dir = tempfile::tempdir().unwrap();
-    let files = killed(dir.path()).await;
+    let files = files_after_kill(dir.path()).await;
     for torn in 1..files.len() {
         let (path, content) = &files[torn];
         let mut last = 0;
         for length in (0..=content.len()).step_by(11) {
             // As many as the disk was behind by.
-            for begun in 0..files.len() - torn {
+            for empty_files in 0..files.len() - torn {
                 let whole = files[..torn].iter().map(|(path, it)| (path, &it[..]));
-                let empty = files[torn + 1..][..begun].iter();
+                let empty = files[torn + 1..][..empty_files].iter();
                 let empty = empty.map(|(path, _)| (path, &[][..]));
                 let torn = std::iter::once((path, &content[..length]));
                 let set: Vec<_> = whole.chain(torn).chain(empty).collect();
-                put(dir.path(), &set);
-                let what = format!("{} to {length}, then {begun}", path.display());
-                let log = open(dir.path()).unwrap_or_else(|error| panic!("{what}: {error}"));
+                replace_log_files(dir.path(), &set);
+                let case = format!("{} to {length}, then {empty_files}", path.display());
+                let log = open(dir.path()).unwrap_or_else(|error| panic!("{case}: {error}"));
                 let found = log.read(0, 1_000, usize::MAX).await.unwrap();
                 let count = found.len() as u64;
-                assert_eq!(found, records(1, 0..count), "{what}");
-                assert!(count >= last, "{what}: {count} entries, {last} before");
+                assert_eq!(found, records(1, 0..count), "{case}");
+                assert!(count >= last, "{case}: {count} entries, {last} before");
                 last = count;
                 append(&log, records(2, count..count + 1)).await.unwrap();
                 log.close().await;
                 let log = open(dir.path()).unwrap();
                 let summary = log.summary().await.unwrap();
-                assert_eq!(summary.last, Some(position(2, count)), "{what}");
+                assert_eq!(summary.last, Some(position(2, count)), "{case}");
                 log.close().await;
             }
         }
@@ -306,17 +309,17 @@ async fn every_set_of_files_that_a_kill_leaves_while_a_file_is_begun_opens() {
 async fn a_file_that_ends_early_before_one_with_content_is_damaged_and_so_is_one_that_had_been_fsynced()
  {
     let dir = tempfile::tempdir().unwrap();
-    let files = killed(dir.path()).await;
-    let is_damaged = |file: &Path| match open(dir.path()) {
-        Err(LogError::Damaged { file: named, .. }) => assert_eq!(named, file),
+    let files = files_after_kill(dir.path()).await;
+    let assert_damaged = |file: &Path| match open(dir.path()) {
+        Err(LogStoreError::Damaged { file: reported, .. }) => assert_eq!(reported, file),
         other => panic!("{other:?}"),
     };
     for short in 0..files.len() - 1 {
         let mut set: Vec<_> = files.iter().map(|(path, it)| (path, &it[..])).collect();
         let whole = set[short].1;
         set[short].1 = &whole[..whole.len() - 1];
-        put(dir.path(), &set);
-        is_damaged(&files[short].0);
+        replace_log_files(dir.path(), &set);
+        assert_damaged(&files[short].0);
     }
     // The last file holds nothing, and the one before it less than was promised.
     let mut set: Vec<_> = files.iter().map(|(path, it)| (path, &it[..])).collect();
@@ -330,11 +333,11 @@ async fn a_file_that_ends_early_before_one_with_content_is_damaged_and_so_is_one
     let whole = short.1;
     (short.1, last.1) = (&whole[..whole.len() - 1], &[]);
     let (short, last) = (short.0.clone(), last.0.clone());
-    put(dir.path(), &set);
+    replace_log_files(dir.path(), &set);
     super::watermark::write(dir.path(), end as u64).unwrap();
-    is_damaged(&short);
+    assert_damaged(&short);
     // And the last one had content.
     fs::write(&short, whole).unwrap();
     super::watermark::write(dir.path(), end as u64 + 1).unwrap();
-    is_damaged(&last);
+    assert_damaged(&last);
 }

@@ -2,33 +2,33 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     LogPosition, LogRecord, LogSummary, VoteRecord,
-    opened::{Done, Reply},
-    owner::Owner,
+    shared_log::SharedRaftLog,
+    writer::{DurableWriteCallback, LogReplySender},
 };
 
 /// What is done on the log thread.
-pub(super) enum Command {
+pub(super) enum LogCommand {
     Append {
         records: Vec<LogRecord>,
-        done: Done,
+        done: DurableWriteCallback,
     },
     SaveVote {
         vote: VoteRecord,
-        done: Reply<()>,
+        done: LogReplySender<()>,
     },
     TruncateAfter {
         keep: Option<LogPosition>,
-        done: Reply<()>,
+        done: LogReplySender<()>,
     },
     Purge {
         upto: LogPosition,
-        done: Reply<()>,
+        done: LogReplySender<()>,
     },
     Read {
         from: u64,
         to: u64,
         max_bytes: usize,
-        reply: Reply<Vec<LogRecord>>,
+        reply: LogReplySender<Vec<LogRecord>>,
     },
     Summary {
         reply: oneshot::Sender<LogSummary>,
@@ -39,42 +39,42 @@ pub(super) enum Command {
 }
 
 /// Works on the log until the queue ends: what takes long, what was asked for while somebody else had the log.
-pub(super) fn run(owner: &Owner, mut queue: mpsc::Receiver<Command>) {
+pub(super) fn run(shared: &SharedRaftLog, mut queue: mpsc::Receiver<LogCommand>) {
     let mut stop = None;
-    if let Some(log) = owner.lock().as_mut() {
+    if let Some(log) = shared.lock().as_mut() {
         log.start_sync();
     }
     while stop.is_none() {
         let Some(command) = queue.blocking_recv() else {
             break;
         };
-        owner.busy.begin(&owner.busy.command);
-        let mut guard = owner.lock();
+        shared.stalls.begin(&shared.stalls.command);
+        let mut guard = shared.lock();
         let Some(log) = guard.as_mut() else { break };
         let mut next = Some(command);
         while let Some(command) = next {
-            let is_append = matches!(command, Command::Append { .. });
+            let is_append = matches!(command, LogCommand::Append { .. });
             stop = log.handle(command);
             if is_append {
-                log.find_file();
-                owner.busy.appended_queued();
+                log.refresh_file_start();
+                shared.stalls.finish_queued_append();
             }
             // Each by itself: many that are short are no disk that stands still.
-            owner.busy.begin(&owner.busy.command);
+            shared.stalls.begin(&shared.stalls.command);
             next = match stop {
                 None => queue.try_recv().ok(),
                 Some(_) => None,
             };
         }
-        log.go_on(owner);
+        log.drive_sync(shared);
         drop(guard);
-        owner.go_on();
-        owner.busy.end(&owner.busy.command);
+        shared.drive_sync();
+        shared.stalls.end(&shared.stalls.command);
     }
     queue.close();
     // Ended here and not where the last handle is dropped: that may be the engine's own thread.
-    if let Some(mut log) = owner.lock().take() {
-        if let Some(committed) = owner.take_committed() {
+    if let Some(mut log) = shared.lock().take() {
+        if let Some(committed) = shared.take_committed() {
             log.save_committed(committed);
         }
         log.finish();

@@ -5,12 +5,12 @@ use std::{fs, io, path::Path};
 use raft_log::codeq::{Decode, Encode};
 
 use super::VoteRecord;
-use crate::{FileError, LogError, record, write_atomic};
+use crate::{FileError, LogStoreError, record, write_atomic};
 
 const FILE: &str = "vote";
 
 /// The stored vote. A damaged copy is reported and passed over: the log holds the other one.
-pub(super) fn read(dir: &Path) -> Result<Option<VoteRecord>, LogError> {
+pub(super) fn read(dir: &Path) -> Result<Option<VoteRecord>, LogStoreError> {
     let path = dir.join(FILE);
     let sealed = match fs::read(&path) {
         Ok(sealed) => sealed,
@@ -29,7 +29,7 @@ pub(super) fn read(dir: &Path) -> Result<Option<VoteRecord>, LogError> {
 }
 
 /// Durable on return.
-pub(super) fn write(dir: &Path, vote: &VoteRecord) -> Result<(), LogError> {
+pub(super) fn write(dir: &Path, vote: &VoteRecord) -> Result<(), LogStoreError> {
     let path = dir.join(FILE);
     let mut value = Vec::new();
     vote.encode(&mut value)

@@ -5,19 +5,19 @@
 
 use std::{fs, io, path::Path};
 
-use crate::{FileError, LogError, record, write_atomic};
+use crate::{FileError, LogStoreError, record, write_atomic};
 
 const FILE: &str = "watermark";
 
 /// Offset in bytes, counted through all log files. 0 where nothing is promised.
-pub(super) fn read(dir: &Path) -> Result<u64, LogError> {
+pub(super) fn read(dir: &Path) -> Result<u64, LogStoreError> {
     let path = dir.join(FILE);
     let sealed = match fs::read(&path) {
         Ok(sealed) => sealed,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(error) => return Err(FileError::of("read", &path)(error).into()),
     };
-    let damaged = |reason: String| LogError::Damaged {
+    let damaged = |reason: String| LogStoreError::Damaged {
         file: path.clone(),
         offset: 0,
         reason,

@@ -6,14 +6,14 @@ use std::{
 
 use uuid::Uuid;
 
-use super::{SnapshotReader, SnapshotWriter, paced::Paced};
+use super::{SnapshotReader, SnapshotWriter, incremental_sync::IncrementalSyncFile};
 use crate::{FileError, LogPosition, SnapshotError, atomic_file::sync_dir, failpoint};
 
 /// How many snapshots stay.
-const KEEP: usize = 2;
+const RETAINED_SNAPSHOTS: usize = 2;
 const SUFFIX: &str = "snapshot";
-const TEMPORARY: &str = "tmp";
-const DAMAGED: &str = "damaged";
+const TEMP_SUFFIX: &str = "tmp";
+const DAMAGED_SUFFIX: &str = "damaged";
 
 /// The directory of a manager's snapshots. Clones share it.
 #[derive(Clone, Debug)]
@@ -33,14 +33,14 @@ pub struct SnapshotFile {
 /// A snapshot that arrives in pieces. Dropped without [`SnapshotFiles::accept`], it leaves nothing behind.
 #[derive(Debug)]
 pub struct IncomingSnapshot {
-    file: Paced,
-    temporary: Temporary,
+    file: IncrementalSyncFile,
+    temporary: TempFileGuard,
 }
 
 /// The name of a file that is not whole yet. Who gives up leaves nothing behind: where that was for want of room, the log
 /// needs what there was.
 #[derive(Debug)]
-struct Temporary(PathBuf);
+struct TempFileGuard(PathBuf);
 
 impl SnapshotFiles {
     /// Opens the directory, and removes what a crash left half written.
@@ -48,7 +48,7 @@ impl SnapshotFiles {
         fs::create_dir_all(dir).map_err(FileError::of("create", dir))?;
         for entry in fs::read_dir(dir).map_err(FileError::of("list", dir))? {
             let path = entry.map_err(FileError::of("list", dir))?.path();
-            if path.extension().is_some_and(|it| it == TEMPORARY) {
+            if path.extension().is_some_and(|it| it == TEMP_SUFFIX) {
                 fs::remove_file(&path).map_err(FileError::of("remove", &path))?;
             }
         }
@@ -76,7 +76,8 @@ impl SnapshotFiles {
     /// Begins to receive a snapshot from another manager.
     pub fn receive(&self) -> Result<IncomingSnapshot, SnapshotError> {
         let temporary = self.temporary();
-        let file = Paced::create(&temporary.0).map_err(FileError::of("create", &temporary.0))?;
+        let file = IncrementalSyncFile::create(&temporary.0)
+            .map_err(FileError::of("create", &temporary.0))?;
         Ok(IncomingSnapshot { file, temporary })
     }
 
@@ -110,10 +111,10 @@ impl SnapshotFiles {
         for entry in fs::read_dir(&self.dir).map_err(FileError::of("list", &self.dir))? {
             let path = entry.map_err(FileError::of("list", &self.dir))?.path();
             let name = path.file_name().and_then(|name| name.to_str());
-            let Some(position) = name.and_then(position_of) else {
+            let Some(position) = name.and_then(parse_position) else {
                 continue;
             };
-            let size = unless_gone(fs::metadata(&path).map(|it| it.len()));
+            let size = ignore_not_found(fs::metadata(&path).map(|it| it.len()));
             if let Some(bytes) = size.map_err(FileError::of("read", &path))? {
                 found.push(SnapshotFile {
                     path,
@@ -130,20 +131,20 @@ impl SnapshotFiles {
     /// through `damage`. Reads the whole file.
     pub fn newest_verified(
         &self,
-        mut damage: impl FnMut(String),
+        mut on_damage: impl FnMut(String),
     ) -> Result<Option<SnapshotFile>, SnapshotError> {
         let mut files = self.list()?.into_iter();
         while let Some(file) = files.next() {
             match verify(&file.path) {
                 Ok(()) => return Ok(Some(file)),
                 // There are newer ones, then.
-                Err(SnapshotError::File(error)) if is_gone(&error.source) => {
+                Err(SnapshotError::File(error)) if is_not_found(&error.source) => {
                     files = self.list()?.into_iter();
                 }
                 Err(error @ SnapshotError::Damaged { .. }) => {
-                    let aside = self.set_aside(&file)?;
-                    tracing::error!(%error, "a damaged snapshot was set aside as {}", aside.display());
-                    damage(error.to_string());
+                    let quarantined = self.quarantine(&file)?;
+                    tracing::error!(%error, "a damaged snapshot was set aside as {}", quarantined.display());
+                    on_damage(error.to_string());
                 }
                 Err(error) => return Err(error),
             }
@@ -156,7 +157,7 @@ impl SnapshotFiles {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(FileError::of("list", &self.dir))? {
             let path = entry.map_err(FileError::of("list", &self.dir))?.path();
-            if path.extension().is_some_and(|it| it == DAMAGED) {
+            if path.extension().is_some_and(|it| it == DAMAGED_SUFFIX) {
                 found.push(path);
             }
         }
@@ -165,17 +166,19 @@ impl SnapshotFiles {
     }
 
     /// Renamed, so that it is neither used nor lost. Of the damaged ones the newest two stay as well.
-    fn set_aside(&self, file: &SnapshotFile) -> Result<PathBuf, SnapshotError> {
-        let aside = file.path.with_extension(format!("{SUFFIX}.{DAMAGED}"));
-        fs::rename(&file.path, &aside).map_err(FileError::of("rename to", &aside))?;
+    fn quarantine(&self, file: &SnapshotFile) -> Result<PathBuf, SnapshotError> {
+        let quarantined = file
+            .path
+            .with_extension(format!("{SUFFIX}.{DAMAGED_SUFFIX}"));
+        fs::rename(&file.path, &quarantined).map_err(FileError::of("rename to", &quarantined))?;
         sync_dir(&self.dir)?;
-        let kept = self.damaged()?;
-        let surplus = kept.len().saturating_sub(KEEP);
-        for old in kept.into_iter().take(surplus) {
-            tracing::warn!(file = %old.display(), "deleting the oldest of the damaged snapshots: {KEEP} are kept");
+        let damaged_files = self.damaged()?;
+        let surplus = damaged_files.len().saturating_sub(RETAINED_SNAPSHOTS);
+        for old in damaged_files.into_iter().take(surplus) {
+            tracing::warn!(file = %old.display(), "deleting the oldest of the damaged snapshots: {RETAINED_SNAPSHOTS} are kept");
             fs::remove_file(&old).map_err(FileError::of("remove", &old))?;
         }
-        Ok(aside)
+        Ok(quarantined)
     }
 
     /// The newest snapshot.
@@ -199,9 +202,10 @@ impl SnapshotFiles {
         failpoint::reach("snapshot-renamed");
         sync_dir(&self.dir)?;
         // Whoever asked for this one reads it next, also where newer ones have come meanwhile.
-        let surplus = self.list()?.into_iter().skip(KEEP);
+        let surplus = self.list()?.into_iter().skip(RETAINED_SNAPSHOTS);
         for old in surplus.filter(|old| old.path != path) {
-            unless_gone(fs::remove_file(&old.path)).map_err(FileError::of("remove", &old.path))?;
+            ignore_not_found(fs::remove_file(&old.path))
+                .map_err(FileError::of("remove", &old.path))?;
         }
         Ok(SnapshotFile {
             path,
@@ -210,22 +214,22 @@ impl SnapshotFiles {
         })
     }
 
-    fn temporary(&self) -> Temporary {
-        Temporary(self.dir.join(format!("{}.{TEMPORARY}", Uuid::new_v4())))
+    fn temporary(&self) -> TempFileGuard {
+        TempFileGuard(self.dir.join(format!("{}.{TEMP_SUFFIX}", Uuid::new_v4())))
     }
 }
 
 impl IncomingSnapshot {
     /// Appends the next piece. Blocks; now and then until all that came is on disk, so that little is left to the end.
-    pub fn write(&mut self, piece: &[u8]) -> Result<(), SnapshotError> {
+    pub fn write(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
         self.file
-            .write_all(piece)
+            .write_all(chunk)
             .map_err(FileError::of("write", &self.temporary.0))?;
         Ok(())
     }
 }
 
-impl Drop for Temporary {
+impl Drop for TempFileGuard {
     fn drop(&mut self) {
         // Once the file has its own name this one is free, and the error is expected.
         let _ = fs::remove_file(&self.0);
@@ -233,14 +237,14 @@ impl Drop for Temporary {
 }
 
 /// Snapshots are written, received and looked at by several threads, and each new one removes old ones.
-fn unless_gone<T>(done: io::Result<T>) -> io::Result<Option<T>> {
-    match done {
-        Err(error) if is_gone(&error) => Ok(None),
-        done => done.map(Some),
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if is_not_found(&error) => Ok(None),
+        result => result.map(Some),
     }
 }
 
-fn is_gone(error: &io::Error) -> bool {
+fn is_not_found(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
@@ -252,7 +256,7 @@ fn verify(path: &Path) -> Result<(), SnapshotError> {
     Ok(())
 }
 
-fn position_of(name: &str) -> Option<LogPosition> {
+fn parse_position(name: &str) -> Option<LogPosition> {
     let (index, term) = name
         .strip_suffix(SUFFIX)?
         .strip_suffix('.')?

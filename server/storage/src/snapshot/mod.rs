@@ -4,7 +4,7 @@
 //! frame with records as length-prefixed key and value, an end mark, their number and the CRC-32 of the content.
 
 mod files;
-mod paced;
+mod incremental_sync;
 mod reader;
 #[cfg(test)]
 mod tests;

@@ -7,13 +7,13 @@ use std::{
 use super::{FORMAT, MAGIC};
 use crate::{
     FileError, SnapshotError,
-    pairs::{MAX_FIELD_BYTES, Pair, Pairs},
+    pairs::{KeyValuePair, KeyValueReader, MAX_FIELD_BYTES},
 };
 
 /// Reads a snapshot record by record. A damaged one ends with an error, at the latest after its last record, so
 /// nothing that was read may be used before the iterator has ended without one.
 pub struct SnapshotReader {
-    pairs: Pairs<Summed>,
+    pairs: KeyValueReader<ChecksumReader>,
     path: PathBuf,
     meta: Vec<u8>,
 }
@@ -23,11 +23,11 @@ impl SnapshotReader {
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         let file = File::open(path).map_err(FileError::of("open", path))?;
         let mut file = BufReader::new(file);
-        let meta = read_head(&mut file, path)?;
+        let meta = read_header(&mut file, path)?;
         let body = zstd::Decoder::with_buffer(file).map_err(FileError::of("read", path))?;
         let checksum = crc32fast::Hasher::new();
         Ok(Self {
-            pairs: Pairs::new(Summed { body, checksum }, Summed::verify),
+            pairs: KeyValueReader::new(ChecksumReader { body, checksum }, ChecksumReader::verify),
             path: path.into(),
             meta,
         })
@@ -40,25 +40,25 @@ impl SnapshotReader {
 }
 
 impl Iterator for SnapshotReader {
-    type Item = Result<Pair, SnapshotError>;
+    type Item = Result<KeyValuePair, SnapshotError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let pair = self.pairs.next()?;
         Some(pair.map_err(|error| SnapshotError::Damaged {
             file: self.path.clone(),
-            what: self.pairs.place(),
+            location: self.pairs.location(),
             reason: error.to_string(),
         }))
     }
 }
 
 /// The body, with the checksum of what was read of it.
-struct Summed {
+struct ChecksumReader {
     body: zstd::Decoder<'static, BufReader<File>>,
     checksum: crc32fast::Hasher,
 }
 
-impl Summed {
+impl ChecksumReader {
     fn verify(&mut self) -> io::Result<()> {
         let mut stored = [0; 4];
         self.body.read_exact(&mut stored)?;
@@ -69,7 +69,7 @@ impl Summed {
     }
 }
 
-impl Read for Summed {
+impl Read for ChecksumReader {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let read = self.body.read(bytes)?;
         self.checksum.update(&bytes[..read]);
@@ -77,20 +77,27 @@ impl Read for Summed {
     }
 }
 
-fn read_head(file: &mut impl Read, path: &Path) -> Result<Vec<u8>, SnapshotError> {
+fn read_header(file: &mut impl Read, path: &Path) -> Result<Vec<u8>, SnapshotError> {
     let damaged = |reason: String| SnapshotError::Damaged {
         file: path.into(),
-        what: "its head".into(),
+        location: "its head".into(),
         reason,
     };
-    let mut head = vec![0; MAGIC.len() + 8];
-    file.read_exact(&mut head)
+    let mut header = vec![0; MAGIC.len() + 8];
+    file.read_exact(&mut header)
         .map_err(|error| damaged(error.to_string()))?;
-    let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-    if !head.starts_with(MAGIC) {
+    let read_u32 = |offset: usize| {
+        u32::from_le_bytes([
+            header[offset],
+            header[offset + 1],
+            header[offset + 2],
+            header[offset + 3],
+        ])
+    };
+    if !header.starts_with(MAGIC) {
         return Err(damaged("it is not a snapshot".into()));
     }
-    let (format, meta_bytes) = (word(MAGIC.len()), word(MAGIC.len() + 4));
+    let (format, meta_bytes) = (read_u32(MAGIC.len()), read_u32(MAGIC.len() + 4));
     if format != FORMAT {
         return Err(SnapshotError::UnknownFormat {
             file: path.into(),
@@ -106,8 +113,8 @@ fn read_head(file: &mut impl Read, path: &Path) -> Result<Vec<u8>, SnapshotError
     file.read_exact(&mut meta)
         .and_then(|()| file.read_exact(&mut checksum))
         .map_err(|error| damaged(error.to_string()))?;
-    head.extend_from_slice(&meta);
-    if crc32fast::hash(&head) != u32::from_le_bytes(checksum) {
+    header.extend_from_slice(&meta);
+    if crc32fast::hash(&header) != u32::from_le_bytes(checksum) {
         return Err(damaged("it does not match its checksum".into()));
     }
     Ok(meta)

@@ -3,45 +3,46 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{FORMAT, MAGIC, paced::Paced};
-use crate::{FileError, SnapshotError, pairs::END};
+use super::{FORMAT, MAGIC, incremental_sync::IncrementalSyncFile};
+use crate::{FileError, SnapshotError, pairs::END_MARKER};
 
 /// Speed matters more than size: the leader writes this while it serves.
-const LEVEL: i32 = 1;
+const COMPRESSION_LEVEL: i32 = 1;
 
 /// Records are handed to checksum and compressor by so much: each of them is small.
-const TOGETHER: usize = 128 * 1024;
+const BUFFER_BYTES: usize = 128 * 1024;
 
 /// Writes one snapshot, record by record, to a temporary file.
 pub struct SnapshotWriter {
-    body: zstd::Encoder<'static, BufWriter<Paced>>,
+    body: zstd::Encoder<'static, BufWriter<IncrementalSyncFile>>,
     path: PathBuf,
     checksum: crc32fast::Hasher,
     count: u64,
     /// What is not handed on yet.
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl SnapshotWriter {
     pub(super) fn create(path: &Path, meta: &[u8]) -> Result<Self, SnapshotError> {
-        let file = Paced::create(path).map_err(FileError::of("create", path))?;
-        let mut head = Vec::with_capacity(MAGIC.len() + 12 + meta.len());
-        head.extend_from_slice(MAGIC);
-        head.extend_from_slice(&FORMAT.to_le_bytes());
-        head.extend_from_slice(&(meta.len() as u32).to_le_bytes());
-        head.extend_from_slice(meta);
-        let checksum = crc32fast::hash(&head);
-        head.extend_from_slice(&checksum.to_le_bytes());
+        let file = IncrementalSyncFile::create(path).map_err(FileError::of("create", path))?;
+        let mut header = Vec::with_capacity(MAGIC.len() + 12 + meta.len());
+        header.extend_from_slice(MAGIC);
+        header.extend_from_slice(&FORMAT.to_le_bytes());
+        header.extend_from_slice(&(meta.len() as u32).to_le_bytes());
+        header.extend_from_slice(meta);
+        let checksum = crc32fast::hash(&header);
+        header.extend_from_slice(&checksum.to_le_bytes());
         let mut file = BufWriter::new(file);
-        file.write_all(&head)
+        file.write_all(&header)
             .map_err(FileError::of("write", path))?;
-        let body = zstd::Encoder::new(file, LEVEL).map_err(FileError::of("compress into", path))?;
+        let body = zstd::Encoder::new(file, COMPRESSION_LEVEL)
+            .map_err(FileError::of("compress into", path))?;
         Ok(Self {
             body,
             path: path.into(),
             checksum: crc32fast::Hasher::new(),
             count: 0,
-            gathered: Vec::with_capacity(TOGETHER),
+            buffer: Vec::with_capacity(BUFFER_BYTES),
         })
     }
 
@@ -57,10 +58,10 @@ impl SnapshotWriter {
 
     /// Completes the file and fsyncs it.
     pub(super) fn finish(mut self) -> Result<(), SnapshotError> {
-        self.write(&END.to_le_bytes())?;
+        self.write(&END_MARKER.to_le_bytes())?;
         let count = self.count.to_le_bytes();
         self.write(&count)?;
-        self.hand_on()?;
+        self.flush_buffer()?;
         let checksum = self.checksum.clone().finalize().to_le_bytes();
         let path = self.path;
         self.body
@@ -77,27 +78,27 @@ impl SnapshotWriter {
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        if self.gathered.len() + bytes.len() > TOGETHER {
-            self.hand_on()?;
+        if self.buffer.len() + bytes.len() > BUFFER_BYTES {
+            self.flush_buffer()?;
         }
         match bytes.len() {
-            TOGETHER.. => self.hand_over(bytes),
+            BUFFER_BYTES.. => self.write_unbuffered(bytes),
             _ => {
-                self.gathered.extend_from_slice(bytes);
+                self.buffer.extend_from_slice(bytes);
                 Ok(())
             }
         }
     }
 
-    fn hand_on(&mut self) -> Result<(), SnapshotError> {
-        let mut gathered = std::mem::take(&mut self.gathered);
-        let handed = self.hand_over(&gathered);
-        gathered.clear();
-        self.gathered = gathered;
-        handed
+    fn flush_buffer(&mut self) -> Result<(), SnapshotError> {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        let result = self.write_unbuffered(&buffer);
+        buffer.clear();
+        self.buffer = buffer;
+        result
     }
 
-    fn hand_over(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+    fn write_unbuffered(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.checksum.update(bytes);
         self.body
             .write_all(bytes)

@@ -10,41 +10,41 @@ use std::{
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
 /// So much may pass through the engine before it is opened anew. It keeps that in memory, whatever cache it is given: it
 /// looks for what it could give up at every 64th access to one of 256 groups of pages, and leaves each a page of any size.
-pub(super) const PASSED_AT_MOST: usize = 32 * 1024 * 1024;
+pub(super) const REOPEN_AFTER_BYTES: usize = 32 * 1024 * 1024;
 /// Ordinary batches have it opened anew after so many times as long as that took: it reads what was written since, and
 /// its few fsyncs hold up those of the log.
-const RESTS: u32 = 50;
+const REOPEN_COOLDOWN_FACTOR: u32 = 50;
 /// So much ends the rest: a day of statistics of many nodes, told at once, would fill the memory in it.
-pub(super) const PASSED_AT_REST: usize = 4 * PASSED_AT_MOST;
+pub(super) const FORCE_REOPEN_AFTER_BYTES: usize = 4 * REOPEN_AFTER_BYTES;
 /// Longer than a flush takes, unless the disk stands still.
-const AWAKE_AFTER: Duration = Duration::from_secs(5);
+const FLUSH_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Its threads end within milliseconds.
-const FREED_WITHIN: Duration = Duration::from_secs(2);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The engine in its directory. Of what passes through it no more than a part stays in memory.
 #[derive(Debug)]
-pub(super) struct Engine {
+pub(super) struct SledEngine {
     dir: PathBuf,
     /// Absent only where it could not be opened anew.
     db: Option<sled::Db>,
     /// A write did not end well. Whoever writes, flushes or closes after that may wait without end, because the engine still
     /// counts with what was given up, and all other engines of this process wait with it.
     failed: bool,
-    pub(super) passed: usize,
+    pub(super) io_bytes: usize,
     /// Until then no ordinary batch has it opened anew.
-    pub(super) rests_until: Instant,
+    pub(super) cooldown_until: Instant,
 }
 
-impl Engine {
+impl SledEngine {
     pub(super) fn open(dir: &Path) -> sled::Result<Self> {
         let mut engine = Self {
             dir: dir.into(),
             db: None,
             failed: false,
-            passed: 0,
-            rests_until: Instant::now(),
+            io_bytes: 0,
+            cooldown_until: Instant::now(),
         };
-        engine.open_anew()?;
+        engine.reopen()?;
         Ok(engine)
     }
 
@@ -54,10 +54,13 @@ impl Engine {
     }
 
     /// The entry that follows `key`. For whoever reads all of them.
-    pub(super) fn next(&mut self, key: &[u8]) -> sled::Result<Option<(sled::IVec, sled::IVec)>> {
+    pub(super) fn next_after(
+        &mut self,
+        key: &[u8],
+    ) -> sled::Result<Option<(sled::IVec, sled::IVec)>> {
         let found = self.db()?.get_gt(key)?;
         let bytes = found.as_ref().map_or(0, |(key, it)| key.len() + it.len());
-        self.pass(bytes)?;
+        self.count_io(bytes)?;
         Ok(found)
     }
 
@@ -68,7 +71,7 @@ impl Engine {
         self.db()?.apply_batch(batch)?;
         // Out of the engine's buffer, so that a killed process has little to replay. This waits for the disk, but
         // commits nothing in the file system's journal.
-        self.flush_awake()?;
+        self.flush_with_retry()?;
         self.failed = false;
         Ok(())
     }
@@ -76,59 +79,60 @@ impl Engine {
     pub(super) fn flush(&self) -> sled::Result<()> {
         match self.failed {
             true => Err(io::Error::other("an earlier write failed").into()),
-            false => self.flush_awake(),
+            false => self.flush_with_retry(),
         }
     }
 
     /// On a thread of its own: a write that fails at the wrong moment does not wake who waits for it, and whoever flushes
     /// again then does.
-    fn flush_awake(&self) -> sled::Result<()> {
+    fn flush_with_retry(&self) -> sled::Result<()> {
         let db = self.db()?;
-        let (tell, told) = sync_channel(1);
+        let (sender, receiver) = sync_channel(1);
         let flushed = db.clone();
         let thread = thread::Builder::new().name("state-flush".into());
-        thread.spawn(move || drop(tell.send(flushed.flush().map(drop))))?;
-        match told.recv_timeout(AWAKE_AFTER) {
+        thread.spawn(move || drop(sender.send(flushed.flush().map(drop))))?;
+        match receiver.recv_timeout(FLUSH_RETRY_TIMEOUT) {
             Ok(flushed) => flushed,
             Err(_) => db.flush().map(drop),
         }
     }
 
     /// Notes what was read or written as a part of all.
-    pub(super) fn pass(&mut self, bytes: usize) -> sled::Result<()> {
-        self.passed += bytes;
-        if self.passed < PASSED_AT_MOST {
+    pub(super) fn count_io(&mut self, bytes: usize) -> sled::Result<()> {
+        self.io_bytes += bytes;
+        if self.io_bytes < REOPEN_AFTER_BYTES {
             return Ok(());
         }
         self.close()?;
-        self.open_anew()
+        self.reopen()
     }
 
     /// Notes what an ordinary batch wrote and read.
-    pub(super) fn pass_batch(&mut self, bytes: usize) -> sled::Result<()> {
-        if Instant::now() < self.rests_until && self.passed + bytes < PASSED_AT_REST {
-            self.passed += bytes;
+    pub(super) fn count_batch_io(&mut self, bytes: usize) -> sled::Result<()> {
+        if Instant::now() < self.cooldown_until && self.io_bytes + bytes < FORCE_REOPEN_AFTER_BYTES
+        {
+            self.io_bytes += bytes;
             return Ok(());
         }
-        self.pass(bytes)
+        self.count_io(bytes)
     }
 
     /// Deletes everything. The entry `first` goes before all others; where the engine cannot write any more, the content of
     /// its main file does, without which the others are nothing.
-    pub(super) fn clear(&mut self, first: &[u8]) -> sled::Result<()> {
+    pub(super) fn clear(&mut self, first_key: &[u8]) -> sled::Result<()> {
         if self.db.is_some() && !self.failed {
             let mut batch = sled::Batch::default();
-            batch.remove(first);
+            batch.remove(first_key);
             if self.write(batch).is_ok() {
                 self.close()?;
             }
         }
         self.abandon();
         // Removed alone it would keep its room where an engine that failed has it open.
-        let emptied = File::options().write(true).open(self.dir.join("db"));
-        unless_absent(emptied.and_then(|it| it.set_len(0)))?;
-        unless_absent(fs::remove_dir_all(&self.dir))?;
-        self.open_anew()
+        let main_file = File::options().write(true).open(self.dir.join("db"));
+        ignore_not_found(main_file.and_then(|it| it.set_len(0)))?;
+        ignore_not_found(fs::remove_dir_all(&self.dir))?;
+        self.reopen()
     }
 
     /// The engine's threads may use its files for a moment longer.
@@ -138,9 +142,9 @@ impl Engine {
         Ok(())
     }
 
-    fn open_anew(&mut self) -> sled::Result<()> {
-        let begun = Instant::now();
-        self.await_free();
+    fn reopen(&mut self) -> sled::Result<()> {
+        let started = Instant::now();
+        self.wait_for_unlock();
         // No timed flush: the engine would fsync its file each second, for which every fsync of the log waits in the file
         // system's journal. What a power loss takes or mixes is noticed by checksums and tally, and rebuilt.
         let config = sled::Config::new()
@@ -149,27 +153,27 @@ impl Engine {
             .flush_every_ms(None);
         self.db = Some(config.open()?);
         self.failed = false;
-        self.passed = 0;
-        self.rests_until = Instant::now() + begun.elapsed() * RESTS;
+        self.io_bytes = 0;
+        self.cooldown_until = Instant::now() + started.elapsed() * REOPEN_COOLDOWN_FACTOR;
         Ok(())
     }
 }
 
-fn unless_absent(done: io::Result<()>) -> io::Result<()> {
-    match done {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
+        result => result,
     }
 }
 
-impl Drop for Engine {
+impl Drop for SledEngine {
     /// Whoever opens the directory next finds it free.
     fn drop(&mut self) {
         self.abandon();
     }
 }
 
-impl Engine {
+impl SledEngine {
     /// The engine's threads may hang where its files are damaged: they are not waited for without end.
     fn abandon(&mut self) {
         let Some(db) = self.db.take() else { return };
@@ -178,17 +182,18 @@ impl Engine {
             return std::mem::forget(db);
         }
         drop(db);
-        self.await_free();
+        self.wait_for_unlock();
     }
 
     /// Waits a moment for who still has the engine's file locked: its own threads, or a process that another thread is just
     /// starting, which has open what this one has.
-    fn await_free(&self) {
+    fn wait_for_unlock(&self) {
         let Ok(file) = File::open(self.dir.join("db")) else {
             return;
         };
-        let until = Instant::now() + FREED_WITHIN;
-        while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && Instant::now() < until {
+        let deadline = Instant::now() + UNLOCK_TIMEOUT;
+        while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && Instant::now() < deadline
+        {
             thread::sleep(Duration::from_millis(1));
         }
         // Nobody is there to be told: whoever opens it next sees whether it is free.

@@ -4,42 +4,42 @@
 use std::{collections::BTreeMap, path::Path};
 
 use super::{
-    META_KEY, PACK_PREFIX, RECORD_PREFIX, Record, TALLY_KEY, engine::Engine, open_error,
-    packs::mentions, table::Place, tally::Tally,
+    FINGERPRINT_KEY, META_KEY, PACK_PREFIX, RECORD_PREFIX, StateRecord, engine::SledEngine,
+    location_table::RecordLocation, open_error, packs::parse_entries, record_index::RecordIndex,
 };
-use crate::{StateError, record};
+use crate::{StateStoreError, record};
 
 /// Everything that the engine holds, in the order in which it was written: packs come before records that stand alone,
 /// because their prefix is lower.
-struct Stored<'a> {
-    engine: &'a mut Engine,
+struct SledCursor<'a> {
+    engine: &'a mut SledEngine,
     dir: &'a Path,
-    last: sled::IVec,
+    last_key: sled::IVec,
 }
 
 /// What the first reading found.
 #[derive(Default)]
-struct Found {
+struct VerificationPass {
     meta: Option<Vec<u8>>,
-    tally: Tally,
-    stored_tally: Option<Vec<u8>>,
+    index: RecordIndex,
+    stored_fingerprint: Option<Vec<u8>>,
 }
 
 /// The second reading: each record once, in its newest shape.
-struct Records<'a> {
-    stored: Stored<'a>,
-    tally: &'a Tally,
+struct LiveRecordIterator<'a> {
+    cursor: SledCursor<'a>,
+    index: &'a RecordIndex,
     /// Of the pack that was read last.
-    ready: std::vec::IntoIter<Record>,
-    given: usize,
-    failure: Option<StateError>,
+    buffered: std::vec::IntoIter<StateRecord>,
+    yielded: usize,
+    failure: Option<StateStoreError>,
 }
 
 /// Reads everything, every checksum verified. Gives back what there should be, and the position.
 pub(super) fn verify(
-    engine: &mut Engine,
+    engine: &mut SledEngine,
     dir: &Path,
-) -> Result<(Tally, Option<Vec<u8>>), StateError> {
+) -> Result<(RecordIndex, Option<Vec<u8>>), StateStoreError> {
     let db = engine.db().map_err(|error| open_error(dir, error))?;
     let has_position = db.contains_key(META_KEY);
     if !has_position.map_err(|error| open_error(dir, error))? && !db.is_empty() {
@@ -47,27 +47,27 @@ pub(super) fn verify(
             "its position is missing, as when the installation of a snapshot was not finished";
         return Err(open_error(dir, reason));
     }
-    let mut stored = Stored::of(engine, dir);
-    let mut found = Found::default();
-    while let Some((key, sealed)) = stored.read_on()? {
-        let taken = found.take(&key, &sealed);
-        taken.map_err(|reason| stored.damaged(reason))?;
+    let mut cursor = SledCursor::new(engine, dir);
+    let mut pass = VerificationPass::default();
+    while let Some((key, sealed)) = cursor.read_next()? {
+        let result = pass.add_entry(&key, &sealed);
+        result.map_err(|reason| cursor.damage_error(reason))?;
     }
-    found.finish().map_err(|reason| open_error(dir, reason))
+    pass.finish().map_err(|reason| open_error(dir, reason))
 }
 
 /// Reads everything again, and has `restore` make something of the records. That counts only if they were all there.
 pub(super) fn restore<T>(
-    engine: &mut Engine,
+    engine: &mut SledEngine,
     dir: &Path,
-    tally: &Tally,
-    restore: impl FnOnce(&mut dyn Iterator<Item = Record>) -> Result<T, String>,
-) -> Result<T, StateError> {
-    let mut records = Records {
-        stored: Stored::of(engine, dir),
-        tally,
-        ready: Vec::new().into_iter(),
-        given: 0,
+    index: &RecordIndex,
+    restore: impl FnOnce(&mut dyn Iterator<Item = StateRecord>) -> Result<T, String>,
+) -> Result<T, StateStoreError> {
+    let mut records = LiveRecordIterator {
+        cursor: SledCursor::new(engine, dir),
+        index,
+        buffered: Vec::new().into_iter(),
+        yielded: 0,
         failure: None,
     };
     let restored = restore(&mut records);
@@ -75,135 +75,138 @@ pub(super) fn restore<T>(
         return Err(failure);
     }
     let restored = restored.map_err(|reason| open_error(dir, reason))?;
-    let (given, all) = (records.given, tally.records());
-    if given != all {
-        let reason = format!("of its {all} records {given} were read again");
+    let (yielded, total) = (records.yielded, index.record_count());
+    if yielded != total {
+        let reason = format!("of its {total} records {yielded} were read again");
         return Err(open_error(dir, reason));
     }
     Ok(restored)
 }
 
-impl<'a> Stored<'a> {
-    fn of(engine: &'a mut Engine, dir: &'a Path) -> Self {
+impl<'a> SledCursor<'a> {
+    fn new(engine: &'a mut SledEngine, dir: &'a Path) -> Self {
         Self {
             engine,
             dir,
-            last: sled::IVec::default(),
+            last_key: sled::IVec::default(),
         }
     }
 
-    fn read_on(&mut self) -> Result<Option<(sled::IVec, sled::IVec)>, StateError> {
-        let next = self.engine.next(&self.last);
+    fn read_next(&mut self) -> Result<Option<(sled::IVec, sled::IVec)>, StateStoreError> {
+        let next = self.engine.next_after(&self.last_key);
         let next = next.map_err(|error| open_error(self.dir, error))?;
         if let Some((key, _)) = &next {
-            self.last = key.clone();
+            self.last_key = key.clone();
         }
         Ok(next)
     }
 
     /// What was read last is wrong.
-    fn damaged(&self, reason: String) -> StateError {
-        StateError::DamagedRecord {
+    fn damage_error(&self, reason: String) -> StateStoreError {
+        StateStoreError::DamagedRecord {
             dir: self.dir.into(),
-            key: hex(&self.last),
+            key: hex(&self.last_key),
             reason,
         }
     }
 }
 
-impl Found {
-    fn take(&mut self, key: &[u8], sealed: &[u8]) -> Result<(), String> {
+impl VerificationPass {
+    fn add_entry(&mut self, key: &[u8], sealed: &[u8]) -> Result<(), String> {
         let value = record::open(key, sealed)?;
         match key.split_first() {
             Some((&RECORD_PREFIX, rest)) => {
-                self.tally.put(rest, value, crc32fast::hash(sealed), None);
+                self.index.put(rest, value, crc32fast::hash(sealed), None);
             }
             Some((&PACK_PREFIX, rest)) => {
                 let unpacked = pack_number(rest).and_then(|it| self.unpack(it, value));
                 unpacked.ok_or("it is not a pack of records")?;
             }
             _ if key == META_KEY => self.meta = Some(value.into()),
-            _ if key == TALLY_KEY => self.stored_tally = Some(value.into()),
+            _ if key == FINGERPRINT_KEY => self.stored_fingerprint = Some(value.into()),
             _ => return Err("its kind is unknown".into()),
         }
         Ok(())
     }
 
     fn unpack(&mut self, number: u64, content: &[u8]) -> Option<()> {
-        for (key, value) in mentions(content)? {
+        for (key, value) in parse_entries(content)? {
             match value {
                 Some(value) => {
                     let checksum = record::checksum(key, value);
-                    self.tally.put(key, value, checksum, Some(number));
+                    self.index.put(key, value, checksum, Some(number));
                 }
                 None => {
-                    self.tally.remove(key);
-                    self.tally.packs.add(number, key, None);
+                    self.index.remove(key);
+                    self.index.packs.add(number, key, None);
                 }
             }
         }
         Some(())
     }
 
-    fn finish(self) -> Result<(Tally, Option<Vec<u8>>), String> {
+    fn finish(self) -> Result<(RecordIndex, Option<Vec<u8>>), String> {
         // Written since the second version of this store; a store without it is of the first.
-        if let Some(stored) = self.stored_tally
-            && stored != self.tally.to_bytes()
+        if let Some(expected) = self.stored_fingerprint
+            && expected != self.index.fingerprint()
         {
-            let found = self.tally.records();
+            let found = self.index.record_count();
             return Err(format!(
                 "its {found} records are not those that were written"
             ));
         }
-        Ok((self.tally, self.meta))
+        Ok((self.index, self.meta))
     }
 }
 
-impl Records<'_> {
+impl LiveRecordIterator<'_> {
     /// The records that count of what the engine holds next.
-    fn read_on(&mut self) -> Result<Option<Vec<Record>>, StateError> {
-        let Some((key, sealed)) = self.stored.read_on()? else {
+    fn read_next(&mut self) -> Result<Option<Vec<StateRecord>>, StateStoreError> {
+        let Some((key, sealed)) = self.cursor.read_next()? else {
             return Ok(None);
         };
-        let value = record::open(&key, &sealed).map_err(|it| self.stored.damaged(it))?;
+        let value = record::open(&key, &sealed).map_err(|it| self.cursor.damage_error(it))?;
         let records = match key.split_first() {
             Some((&RECORD_PREFIX, rest)) => vec![(rest.into(), value.into())],
             Some((&PACK_PREFIX, rest)) => {
-                let living = pack_number(rest).and_then(|it| self.living(it, value));
-                living.ok_or_else(|| self.stored.damaged("it is not a pack of records".into()))?
+                let live_records = pack_number(rest).and_then(|it| self.live_records(it, value));
+                live_records.ok_or_else(|| {
+                    self.cursor
+                        .damage_error("it is not a pack of records".into())
+                })?
             }
             _ => Vec::new(),
         };
         Ok(Some(records))
     }
 
-    fn living(&self, number: u64, content: &[u8]) -> Option<Vec<Record>> {
+    fn live_records(&self, number: u64, content: &[u8]) -> Option<Vec<StateRecord>> {
         // By key, because a pack may mention a record twice.
-        let mut living = BTreeMap::new();
-        for (key, value) in mentions(content)? {
-            let place = self.tally.place(key);
-            if let (Some(value), Some(Place::Packed(at, _))) = (value, place)
-                && at == number
+        let mut live_records = BTreeMap::new();
+        for (key, value) in parse_entries(content)? {
+            let location = self.index.location(key);
+            if let (Some(value), Some(RecordLocation::Packed(pack, _))) = (value, location)
+                && pack == number
             {
-                living.insert(key, value);
+                live_records.insert(key, value);
             }
         }
-        let records = living.into_iter();
+        let records = live_records.into_iter();
         Some(records.map(|(key, it)| (key.into(), it.into())).collect())
     }
 }
 
-impl Iterator for Records<'_> {
-    type Item = Record;
+impl Iterator for LiveRecordIterator<'_> {
+    type Item = StateRecord;
 
-    fn next(&mut self) -> Option<Record> {
+    fn next(&mut self) -> Option<StateRecord> {
         while self.failure.is_none() {
-            if let Some(record) = self.ready.next() {
-                self.given += 1;
+            if let Some(record) = self.buffered.next() {
+                self.yielded += 1;
                 return Some(record);
             }
-            match self.read_on() {
-                Ok(records) => self.ready = records?.into_iter(),
+            match self.read_next() {
+                Ok(records) => self.buffered = records?.into_iter(),
                 Err(error) => self.failure = Some(error),
             }
         }

@@ -1,16 +1,16 @@
 //! The applied records, in sled.
 
+mod batch_builder;
+mod bulk_write;
 mod engine;
 #[cfg(test)]
 mod footprint;
 mod loading;
+mod location_table;
 mod packs;
-mod parts;
-mod table;
-mod tally;
+mod record_index;
 #[cfg(test)]
 mod tests;
-mod writing;
 
 use std::{
     fs,
@@ -22,26 +22,26 @@ use std::{
     },
 };
 
-use crate::{DiskSpace, FileError, StateError, failpoint, record};
-use engine::Engine;
-use parts::write_parts;
-use tally::Tally;
-use writing::Writing;
+use crate::{DiskSpace, FileError, StateStoreError, failpoint, record};
+use batch_builder::StateBatchBuilder;
+use bulk_write::write_chunks;
+use engine::SledEngine;
+use record_index::RecordIndex;
 
 /// One tree holds all, because only within a tree a batch is atomic.
 const RECORD_PREFIX: u8 = b'r';
 const PACK_PREFIX: u8 = b'p';
 const META_KEY: &[u8] = b"m";
-const TALLY_KEY: &[u8] = b"t";
+const FINGERPRINT_KEY: &[u8] = b"t";
 
 /// What a store that is written anew leaves to others.
-const LEFT_BYTES: u64 = 2 * 1024 * 1024;
+const REPLACE_HEADROOM_BYTES: u64 = 2 * 1024 * 1024;
 
 /// A record to be written (`Some`) or deleted (`None`).
-pub type Change = (Vec<u8>, Option<Vec<u8>>);
+pub type RecordChange = (Vec<u8>, Option<Vec<u8>>);
 
 /// A record's key and value.
-pub type Record = (Vec<u8>, Vec<u8>);
+pub type StateRecord = (Vec<u8>, Vec<u8>);
 
 /// The applied records on disk, always together with the position they belong to.
 ///
@@ -49,14 +49,14 @@ pub type Record = (Vec<u8>, Vec<u8>);
 #[derive(Debug)]
 pub struct StateStore {
     dir: PathBuf,
-    held: Mutex<Held>,
+    inner: Mutex<EngineAndIndex>,
     bytes: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-struct Held {
-    engine: Engine,
-    tally: Tally,
+struct EngineAndIndex {
+    engine: SledEngine,
+    index: RecordIndex,
 }
 
 impl StateStore {
@@ -67,24 +67,24 @@ impl StateStore {
     /// A store that was left in the middle of [`Self::replace`] is an error, and so is what `restore` refuses.
     pub fn open<T>(
         dir: &Path,
-        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = Record>) -> Result<T, String>,
-    ) -> Result<(Self, T), StateError> {
-        guarded(dir, || Self::open_unguarded(dir, restore))
+        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = StateRecord>) -> Result<T, String>,
+    ) -> Result<(Self, T), StateStoreError> {
+        catch_engine_panic(dir, || Self::open_unguarded(dir, restore))
     }
 
     fn open_unguarded<T>(
         dir: &Path,
-        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = Record>) -> Result<T, String>,
-    ) -> Result<(Self, T), StateError> {
-        let mut engine = Engine::open(dir).map_err(|error| open_error(dir, error))?;
-        let (tally, meta) = loading::verify(&mut engine, dir)?;
-        let restored = loading::restore(&mut engine, dir, &tally, |records| {
+        restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = StateRecord>) -> Result<T, String>,
+    ) -> Result<(Self, T), StateStoreError> {
+        let mut engine = SledEngine::open(dir).map_err(|error| open_error(dir, error))?;
+        let (index, meta) = loading::verify(&mut engine, dir)?;
+        let restored = loading::restore(&mut engine, dir, &index, |records| {
             restore(meta.as_deref(), records)
         })?;
         let store = Self {
             dir: dir.into(),
-            bytes: Arc::new(tally.bytes.into()),
-            held: Mutex::new(Held { engine, tally }),
+            bytes: Arc::new(index.bytes.into()),
+            inner: Mutex::new(EngineAndIndex { engine, index }),
         };
         Ok((store, restored))
     }
@@ -94,23 +94,23 @@ impl StateStore {
     pub fn write(
         &self,
         meta: &[u8],
-        changes: impl IntoIterator<Item = Change>,
-    ) -> Result<(), StateError> {
-        let Held { engine, tally } = &mut *self.held();
-        let mut writing = Writing::begin(tally);
+        changes: impl IntoIterator<Item = RecordChange>,
+    ) -> Result<(), StateStoreError> {
+        let EngineAndIndex { engine, index } = &mut *self.lock();
+        let mut builder = StateBatchBuilder::begin(index);
         for (key, value) in changes {
-            writing.change(&key, value.as_deref());
+            builder.add_change(&key, value.as_deref());
         }
         let db = engine.db().map_err(|error| open_error(&self.dir, error))?;
-        writing
-            .empty_packs(db)
+        builder
+            .compact_packs(db)
             .map_err(|reason| self.write_error(&reason))?;
-        let passed = writing.passed();
-        let batch = writing.finish();
-        self.apply(engine, batch, meta, tally)?;
-        guarded(&self.dir, || {
-            let passed = engine.pass_batch(passed);
-            passed.map_err(|error| open_error(&self.dir, error))
+        let io_bytes = builder.io_bytes();
+        let batch = builder.finish();
+        self.apply(engine, batch, meta, index)?;
+        catch_engine_panic(&self.dir, || {
+            let io_bytes = engine.count_batch_io(io_bytes);
+            io_bytes.map_err(|error| open_error(&self.dir, error))
         })
     }
 
@@ -119,31 +119,31 @@ impl StateStore {
     pub fn replace(
         &self,
         meta: &[u8],
-        records: impl IntoIterator<Item = Record>,
-        again: impl Fn(&[u8]) -> Option<Vec<u8>>,
-    ) -> Result<(), StateError> {
-        let Held { engine, tally } = &mut *self.held();
-        *tally = Tally::default();
+        records: impl IntoIterator<Item = StateRecord>,
+        fetch_value: impl Fn(&[u8]) -> Option<Vec<u8>>,
+    ) -> Result<(), StateStoreError> {
+        let EngineAndIndex { engine, index } = &mut *self.lock();
+        *index = RecordIndex::default();
         // The position goes first: without one, nothing of the rest counts.
         let cleared = engine.clear(META_KEY);
-        let last = cleared.and_then(|()| write_parts(engine, tally, records, again));
-        let last = last.map_err(|error| self.write_error(&error))?;
-        self.apply(engine, last, meta, tally)
+        let last_batch = cleared.and_then(|()| write_chunks(engine, index, records, fetch_value));
+        let last_batch = last_batch.map_err(|error| self.write_error(&error))?;
+        self.apply(engine, last_batch, meta, index)
     }
 
     /// Why [`Self::replace`] had better wait, if so: whoever writes the log needs the room. What is replaced takes about as
     /// much, and is deleted first.
-    pub fn no_room_to_replace(&self) -> Option<String> {
-        let lies_in = self.dir.parent()?;
-        let available = DiskSpace::of(lies_in).ok()?.available;
-        let wanted = self.bytes.load(Ordering::Relaxed) + LEFT_BYTES;
+    pub fn replace_space_shortage(&self) -> Option<String> {
+        let parent = self.dir.parent()?;
+        let available = DiskSpace::of(parent).ok()?.available;
+        let required = self.bytes.load(Ordering::Relaxed) + REPLACE_HEADROOM_BYTES;
         let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
-        (available < wanted).then(|| {
+        (available < required).then(|| {
             format!(
                 "{} MiB are available on the disk of {}, and it needs {} MiB: free some space",
                 mib(available),
                 self.dir.display(),
-                mib(wanted)
+                mib(required)
             )
         })
     }
@@ -160,42 +160,45 @@ impl StateStore {
     }
 
     /// Hands everything to the operating system, for a clean stop.
-    pub fn flush(&self) -> Result<(), StateError> {
-        let flushed = self.held().engine.flush();
+    pub fn flush(&self) -> Result<(), StateStoreError> {
+        let flushed = self.lock().engine.flush();
         flushed.map_err(|error| self.write_error(&error))
     }
 
     /// Deletes a store that is damaged. The caller rebuilds it from snapshot file and log.
-    pub fn delete(dir: &Path) -> Result<(), StateError> {
+    pub fn delete(dir: &Path) -> Result<(), StateStoreError> {
         if dir.exists() {
             fs::remove_dir_all(dir).map_err(FileError::of("delete", dir))?;
         }
         Ok(())
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, EngineAndIndex> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn apply(
         &self,
-        engine: &mut Engine,
+        engine: &mut SledEngine,
         mut batch: sled::Batch,
         meta: &[u8],
-        tally: &Tally,
-    ) -> Result<(), StateError> {
+        index: &RecordIndex,
+    ) -> Result<(), StateStoreError> {
         batch.insert(META_KEY, record::seal(META_KEY, meta));
-        batch.insert(TALLY_KEY, record::seal(TALLY_KEY, &tally.to_bytes()));
+        batch.insert(
+            FINGERPRINT_KEY,
+            record::seal(FINGERPRINT_KEY, &index.fingerprint()),
+        );
         failpoint::reach("state-write");
         let written = engine.write(batch);
         written.map_err(|error| self.write_error(&error))?;
-        self.bytes.store(tally.bytes, Ordering::Relaxed);
+        self.bytes.store(index.bytes, Ordering::Relaxed);
         failpoint::reach("state-written");
         Ok(())
     }
 
-    fn write_error(&self, error: &dyn std::fmt::Display) -> StateError {
-        StateError::Write {
+    fn write_error(&self, error: &dyn std::fmt::Display) -> StateStoreError {
+        StateStoreError::Write {
             dir: self.dir.clone(),
             reason: error.to_string(),
         }
@@ -203,13 +206,16 @@ impl StateStore {
 }
 
 /// The engine panics on some damage of its files, which must not take the manager down.
-fn guarded<T>(dir: &Path, open: impl FnOnce() -> Result<T, StateError>) -> Result<T, StateError> {
+fn catch_engine_panic<T>(
+    dir: &Path,
+    open: impl FnOnce() -> Result<T, StateStoreError>,
+) -> Result<T, StateStoreError> {
     let opened = catch_unwind(AssertUnwindSafe(open));
     opened.unwrap_or_else(|_| Err(open_error(dir, "its files are damaged")))
 }
 
-fn open_error(dir: &Path, reason: impl std::fmt::Display) -> StateError {
-    StateError::Open {
+fn open_error(dir: &Path, reason: impl std::fmt::Display) -> StateStoreError {
+    StateStoreError::Open {
         dir: dir.into(),
         reason: reason.to_string(),
     }

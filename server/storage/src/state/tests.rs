@@ -4,31 +4,31 @@ use std::{
 };
 
 use super::{
-    engine::{PASSED_AT_MOST, PASSED_AT_REST},
-    packs::PACKED_AT_MOST,
-    parts::PART_BYTES,
-    writing::pack_key,
+    batch_builder::pack_key,
+    bulk_write::CHUNK_BYTES,
+    engine::{FORCE_REOPEN_AFTER_BYTES, REOPEN_AFTER_BYTES},
+    packs::MAX_PACKED_VALUE_BYTES,
     *,
 };
 
 /// What a store gave back, ordered by key.
 #[derive(Debug)]
-struct Loaded {
+struct LoadedState {
     meta: Option<Vec<u8>>,
-    records: Vec<Record>,
+    records: Vec<StateRecord>,
 }
 
-fn open(dir: &Path) -> Result<(StateStore, Loaded), StateError> {
+fn open(dir: &Path) -> Result<(StateStore, LoadedState), StateStoreError> {
     StateStore::open(dir, |meta, records| {
         let mut records: Vec<_> = records.collect();
         records.sort_unstable();
         let meta = meta.map(<[u8]>::to_vec);
-        Ok(Loaded { meta, records })
+        Ok(LoadedState { meta, records })
     })
 }
 
 fn db(store: &StateStore) -> sled::Db {
-    store.held().engine.db().unwrap().clone()
+    store.lock().engine.db().unwrap().clone()
 }
 
 #[test]
@@ -59,36 +59,36 @@ fn records_and_their_position_come_back() {
 }
 
 #[test]
-fn a_replacement_that_was_left_in_the_middle_is_no_state() {
+fn an_interrupted_replacement_never_loads_as_a_partial_state() {
     use std::panic::resume_unwind;
     let old = (0..200_u8).map(|n| (vec![n], Some(vec![n; 1_000])));
     // Nearly four parts.
-    let new = || (0..30_u8).map(|n| (vec![n], vec![n; PART_BYTES / 8]));
-    for left_at in [0, 9, 20, 29, 30] {
+    let new = || (0..30_u8).map(|n| (vec![n], vec![n; CHUNK_BYTES / 8]));
+    for interrupted_at in [0, 9, 20, 29, 30] {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = open(dir.path()).unwrap();
         store.write(b"old", old.clone()).unwrap();
-        let until = |key: &[u8]| {
-            if key[0] == left_at {
+        let fetch_or_panic = |key: &[u8]| {
+            if key[0] == interrupted_at {
                 resume_unwind(Box::new("left"));
             }
             new().find(|it| it.0 == key).map(|it| it.1)
         };
-        let replace = || store.replace(b"new", new(), until);
+        let replace = || store.replace(b"new", new(), fetch_or_panic);
         let replaced = catch_unwind(AssertUnwindSafe(replace));
-        assert_eq!(replaced.is_ok(), left_at == 30);
+        assert_eq!(replaced.is_ok(), interrupted_at == 30);
         drop(store);
         match open(dir.path()) {
-            Ok((_, loaded)) if left_at == 0 => {
+            Ok((_, loaded)) if interrupted_at == 0 => {
                 assert!(loaded.meta.is_none() && loaded.records.is_empty());
             }
             Ok((_, loaded)) => {
-                assert_eq!(left_at, 30);
+                assert_eq!(interrupted_at, 30);
                 assert_eq!(loaded.meta.as_deref(), Some(&b"new"[..]));
                 assert!(loaded.records.into_iter().eq(new()));
             }
             Err(error) => {
-                assert!((1..30).contains(&left_at));
+                assert!((1..30).contains(&interrupted_at));
                 assert!(error.to_string().contains("not finished"), "{error}");
             }
         }
@@ -107,7 +107,7 @@ fn a_damaged_record_is_named() {
     drop(store);
     let error = open(dir.path()).unwrap_err();
     assert!(
-        matches!(&error, StateError::DamagedRecord { key, .. } if key == "726b"),
+        matches!(&error, StateStoreError::DamagedRecord { key, .. } if key == "726b"),
         "{error}"
     );
     StateStore::delete(dir.path()).unwrap();
@@ -120,7 +120,7 @@ fn a_record_that_the_engine_lost_is_noticed() {
     let (store, _) = open(dir.path()).unwrap();
     for n in 0..10_u8 {
         let changes = [
-            (vec![n % 5], Some(vec![n; PACKED_AT_MOST + 1])),
+            (vec![n % 5], Some(vec![n; MAX_PACKED_VALUE_BYTES + 1])),
             (vec![9], None),
         ];
         store.write(b"1", changes).unwrap();
@@ -152,7 +152,7 @@ fn whatever_was_written_last_comes_back_and_what_is_dead_is_bounded() {
                 // Some stand alone, some of them in a pack at another time.
                 3 if random.random_range(0..20) == 0 => Some(vec![
                     round as u8;
-                    PACKED_AT_MOST
+                    MAX_PACKED_VALUE_BYTES
                         + random.random_range(0..2)
                 ]),
                 _ => Some(vec![round as u8; random.random_range(0..900)]),
@@ -168,11 +168,11 @@ fn whatever_was_written_last_comes_back_and_what_is_dead_is_bounded() {
         store.write(&round.to_be_bytes(), changes).unwrap();
         let bytes: u64 = model
             .iter()
-            .map(|(k, v)| packs::size(k, Some(v.as_slice())))
+            .map(|(k, v)| packs::entry_size(k, Some(v.as_slice())))
             .sum();
         assert_eq!(store.bytes().load(Ordering::Relaxed), bytes);
         if round % 7 == 6 {
-            let (dead, live) = store.held().tally.packs.weigh();
+            let (dead, live) = store.lock().index.packs.dead_and_live_bytes();
             assert!(
                 dead <= 2 * live.max(1024 * 1024),
                 "{dead} dead, {live} live"
@@ -188,10 +188,10 @@ fn whatever_was_written_last_comes_back_and_what_is_dead_is_bounded() {
             assert_eq!(store.bytes().load(Ordering::Relaxed), bytes);
         }
         if round == 30 {
-            let keep: Vec<_> = model.clone().into_iter().step_by(2).collect();
-            model = keep.iter().cloned().collect();
-            let again = |key: &[u8]| model.get(key).cloned();
-            store.replace(b"half", keep, again).unwrap();
+            let retained: Vec<_> = model.clone().into_iter().step_by(2).collect();
+            model = retained.iter().cloned().collect();
+            let fetch_value = |key: &[u8]| model.get(key).cloned();
+            store.replace(b"half", retained, fetch_value).unwrap();
         }
     }
 }
@@ -237,16 +237,16 @@ fn no_record_is_given_before_all_are_verified() {
     }
     db(&store).remove(pack_key(3)).unwrap();
     drop(store);
-    let mut asked = false;
+    let mut was_called = false;
     let opened = StateStore::open(dir.path(), |_, _| {
-        asked = true;
+        was_called = true;
         Ok(())
     });
-    assert!(opened.is_err() && !asked);
+    assert!(opened.is_err() && !was_called);
 }
 
 #[test]
-fn what_is_made_of_a_part_of_the_records_does_not_count() {
+fn opening_fails_if_restore_does_not_consume_all_records() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
     let changes = [1, 2].map(|n| (vec![n], Some(vec![n])));
@@ -257,25 +257,25 @@ fn what_is_made_of_a_part_of_the_records_does_not_count() {
 }
 
 /// Writes so many batches that the engine would be opened anew twice. How often it was.
-fn opened_anew(store: &StateStore, rests_until: impl Fn() -> Instant) -> usize {
-    let value = vec![1; PASSED_AT_MOST / 8];
+fn count_reopens(store: &StateStore, cooldown_until: impl Fn() -> Instant) -> usize {
+    let value = vec![1; REOPEN_AFTER_BYTES / 8];
     let batches = (0..17_u8).filter(|n| {
-        store.held().engine.rests_until = rests_until();
-        let before = store.held().engine.passed;
+        store.lock().engine.cooldown_until = cooldown_until();
+        let before = store.lock().engine.io_bytes;
         let change = (vec![*n], Some(value.clone()));
         store.write(&[*n], [change]).unwrap();
-        store.held().engine.passed < before
+        store.lock().engine.io_bytes < before
     });
     batches.count()
 }
 
 #[test]
-fn ordinary_batches_have_the_engine_opened_anew_from_time_to_time() {
+fn ordinary_batches_reopen_the_engine_periodically() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
-    assert_eq!(opened_anew(&store, Instant::now), 2);
+    assert_eq!(count_reopens(&store, Instant::now), 2);
     let later = || Instant::now() + Duration::from_secs(3_600);
-    assert_eq!(opened_anew(&store, later), 0);
+    assert_eq!(count_reopens(&store, later), 0);
     drop(store);
     let (_, loaded) = open(dir.path()).unwrap();
     assert_eq!(loaded.meta.as_deref(), Some(&[16][..]));
@@ -283,15 +283,18 @@ fn ordinary_batches_have_the_engine_opened_anew_from_time_to_time() {
 }
 
 #[test]
-fn a_long_burst_of_batches_does_not_wait_for_the_engine_to_have_rested() {
+fn a_long_burst_of_batches_reopens_the_engine_during_the_cooldown() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
     let later = Instant::now() + Duration::from_secs(3_600);
-    for (before, anew) in [(PASSED_AT_REST / 2, false), (PASSED_AT_REST, true)] {
-        store.held().engine.rests_until = later;
-        store.held().engine.passed = before;
+    for (before, reopens) in [
+        (FORCE_REOPEN_AFTER_BYTES / 2, false),
+        (FORCE_REOPEN_AFTER_BYTES, true),
+    ] {
+        store.lock().engine.cooldown_until = later;
+        store.lock().engine.io_bytes = before;
         store.write(b"1", [(vec![1], Some(vec![1]))]).unwrap();
-        assert_eq!(store.held().engine.passed < before, anew, "{before}");
+        assert_eq!(store.lock().engine.io_bytes < before, reopens, "{before}");
     }
 }
 
@@ -309,7 +312,7 @@ fn the_engine_opens_again_while_others_start_processes() {
             });
         }
         let opened = (0..300).try_for_each(|_| {
-            store.held().engine.passed = PASSED_AT_REST;
+            store.lock().engine.io_bytes = FORCE_REOPEN_AFTER_BYTES;
             store.write(b"1", [(vec![1], Some(vec![1]))])
         });
         ended.store(true, Ordering::Relaxed);
@@ -323,9 +326,9 @@ fn a_store_that_did_not_open_again_can_be_replaced() {
     let (store, _) = open(dir.path()).unwrap();
     let record = |n: u8| (vec![n], vec![n; 10]);
     store.write(b"1", [(vec![1], Some(vec![1; 10]))]).unwrap();
-    store.held().engine.close().unwrap();
+    store.lock().engine.close().unwrap();
     let error = store.write(b"2", [(vec![2], None)]).unwrap_err();
-    assert!(matches!(error, StateError::Open { .. }), "{error}");
+    assert!(matches!(error, StateStoreError::Open { .. }), "{error}");
     store.replace(b"2", [record(2)], |_| None).unwrap();
     drop(store);
     let (_, loaded) = open(dir.path()).unwrap();

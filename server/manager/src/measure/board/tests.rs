@@ -1,12 +1,12 @@
 use super::*;
-use krakend_storage::Meter;
+use krakend_storage::DurationHistogram;
 
 /// One manager's parts.
 struct Parts {
     id: Uuid,
     start: Instant,
-    commits: Meter,
-    syncs: Meter,
+    commits: DurationHistogram,
+    syncs: DurationHistogram,
     packets: Packets,
     last_index: u64,
     alarms: Vec<OwnAlarm>,
@@ -17,8 +17,8 @@ impl Parts {
         Self {
             id: Uuid::from_u128(id),
             start,
-            commits: Meter::default(),
-            syncs: Meter::default(),
+            commits: DurationHistogram::default(),
+            syncs: DurationHistogram::default(),
             packets: Packets::default(),
             last_index: 0,
             alarms: Vec::new(),
@@ -30,8 +30,8 @@ impl Parts {
             at: self.start + Duration::from_secs(second),
             now_ms: second * 1_000,
             me: self.id,
-            syncs: self.syncs.figures(),
-            commits: self.commits.figures(),
+            syncs: self.syncs.snapshot(),
+            commits: self.commits.snapshot(),
             packets: self.packets,
             last_index: self.last_index,
             behind: BTreeMap::from([(self.id, 0), (Uuid::from_u128(2), second)]),
@@ -58,7 +58,7 @@ fn each_minute_has_its_own_commits_and_the_newest_ten_are_summed() {
     for second in (10..=90 * 60).step_by(10) {
         let slow = second / 60 == 70;
         let took = if slow { 60 } else { 2 };
-        parts.commits.note(Duration::from_millis(took));
+        parts.commits.record(Duration::from_millis(took));
         parts.last_index += 20;
         told = board.lead(&parts.read(second), &[pace(1)]);
         if second == 75 * 60 {
@@ -84,7 +84,7 @@ fn the_leader_tells_what_others_reported_and_forgets_who_is_silent_or_gone() {
     let start = Instant::now();
     let (mut leads, mut follows) = (Board::new(start), Board::new(start));
     let (first, mut second) = (Parts::new(1, start), Parts::new(2, start));
-    second.syncs.note(Duration::from_micros(41_300));
+    second.syncs.record(Duration::from_micros(41_300));
     second.packets.replayed = 2;
     let report = follows.report(&second.read(1));
     leads.take(report, start + Duration::from_secs(1));
@@ -109,7 +109,7 @@ fn the_last_hour_is_known_after_a_failover() {
     let both = [pace(1), pace(2)];
     for minute in 0..=30 {
         // The first one before anybody looked.
-        first.commits.note(Duration::from_millis(3));
+        first.commits.record(Duration::from_millis(3));
         let report = new.report(&second.read(minute * 60 + 1));
         let told = old.lead(&first.read(minute * 60 + 2), &both).to(&report);
         assert!(told.minutes.len() <= 3, "only what is new is told");

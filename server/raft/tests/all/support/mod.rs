@@ -13,8 +13,8 @@ use std::{
 
 use krakend_domain::{Command, Digest, ManagerRecord, TokenRecord, TokenRole};
 use krakend_raft::{
-    DiskSettings, GroupConfig, GroupHandle, ManagerNode, OpenError, Proposed, SnapshotSettings,
-    SyncFault, Timers,
+    DiskFaultInjector, DiskSettings, GroupConfig, GroupHandle, ManagerNode, OpenError, Proposed,
+    SnapshotSettings, Timers,
 };
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
@@ -40,7 +40,7 @@ pub struct Manager {
     pub dir: TempDir,
     pub address: String,
     pub snapshots: SnapshotSettings,
-    pub fault: SyncFault,
+    pub fault: DiskFaultInjector,
     pub timers: Timers,
     /// How far its clock is ahead of the right one, in milliseconds.
     pub ahead_ms: Arc<AtomicI64>,
@@ -62,7 +62,7 @@ impl Manager {
             dir: tempfile::tempdir().unwrap(),
             address: reserved_address(),
             snapshots: SnapshotSettings::default(),
-            fault: SyncFault::default(),
+            fault: DiskFaultInjector::default(),
             timers: Timers::lan(),
             ahead_ms: Arc::default(),
             disk: DiskSettings::default(),

@@ -5,42 +5,42 @@ use std::{
 
 /// Since when the log waits for its disk. Whoever asks must not wait with it, so no lock is taken.
 #[derive(Debug)]
-pub(super) struct Busy {
-    opened: Instant,
+pub(super) struct DiskStallTracker {
+    opened_at: Instant,
     /// Fsyncs, on the engine's thread.
-    pub(super) sync: Since,
+    pub(super) sync: OperationStartTime,
     /// Whatever the log thread does. A read that hangs, or the fsync of the directory with a new file, holds up all appends
     /// behind it, and no fsync tells of them.
-    pub(super) command: Since,
+    pub(super) command: OperationStartTime,
     /// Since appends wait for the log thread, and none of them was done.
-    appends: Since,
+    appends: OperationStartTime,
     /// Appends that wait for the log thread. While there are any, the next one has to wait as well.
     queued: AtomicUsize,
 }
 
 /// When something was begun that is not over, in microseconds since the log was opened; 0 where there is nothing.
 #[derive(Debug, Default)]
-pub(super) struct Since(AtomicU64);
+pub(super) struct OperationStartTime(AtomicU64);
 
-impl Default for Busy {
+impl Default for DiskStallTracker {
     fn default() -> Self {
         Self {
-            opened: Instant::now(),
-            sync: Since::default(),
-            command: Since::default(),
-            appends: Since::default(),
+            opened_at: Instant::now(),
+            sync: OperationStartTime::default(),
+            command: OperationStartTime::default(),
+            appends: OperationStartTime::default(),
             queued: AtomicUsize::new(0),
         }
     }
 }
 
-impl Busy {
-    pub(super) fn begin(&self, what: &Since) {
-        what.0.store(self.now().max(1), Ordering::Relaxed);
+impl DiskStallTracker {
+    pub(super) fn begin(&self, operation: &OperationStartTime) {
+        operation.0.store(self.now_us().max(1), Ordering::Relaxed);
     }
 
-    pub(super) fn end(&self, what: &Since) {
-        what.0.store(0, Ordering::Relaxed);
+    pub(super) fn end(&self, operation: &OperationStartTime) {
+        operation.0.store(0, Ordering::Relaxed);
     }
 
     /// Says that an append waits for the log thread.
@@ -52,7 +52,7 @@ impl Busy {
     }
 
     /// Says that the log thread has done one that waited.
-    pub(super) fn appended_queued(&self) {
+    pub(super) fn finish_queued_append(&self) {
         // Counted anew: a line that moves is no disk that stands still.
         self.begin(&self.appends);
         self.queued.fetch_sub(1, Ordering::AcqRel);
@@ -63,19 +63,19 @@ impl Busy {
     }
 
     /// The longest of what is not over.
-    pub(super) fn longest(&self) -> Duration {
+    pub(super) fn longest_wait(&self) -> Duration {
         let appends = self.has_queued().then_some(&self.appends);
         let all = [Some(&self.sync), Some(&self.command), appends];
-        let begun = all.into_iter().flatten();
-        let begun = begun.map(|it| it.0.load(Ordering::Relaxed));
-        match begun.filter(|since| *since > 0).min() {
-            Some(oldest) => Duration::from_micros(self.now().saturating_sub(oldest)),
+        let start_times = all.into_iter().flatten();
+        let start_times = start_times.map(|it| it.0.load(Ordering::Relaxed));
+        match start_times.filter(|since| *since > 0).min() {
+            Some(oldest) => Duration::from_micros(self.now_us().saturating_sub(oldest)),
             None => Duration::ZERO,
         }
     }
 
-    fn now(&self) -> u64 {
-        self.opened.elapsed().as_micros() as u64
+    fn now_us(&self) -> u64 {
+        self.opened_at.elapsed().as_micros() as u64
     }
 }
 
@@ -86,18 +86,18 @@ mod tests {
     #[test]
     fn appends_that_wait_count_for_as_long_as_none_is_done() {
         let pause = Duration::from_millis(30);
-        let busy = Busy::default();
-        busy.queue_append();
-        busy.queue_append();
+        let tracker = DiskStallTracker::default();
+        tracker.queue_append();
+        tracker.queue_append();
         std::thread::sleep(pause);
-        assert!(busy.longest() >= pause);
-        let begun = Instant::now();
-        busy.appended_queued();
-        let since = begun.elapsed() + Duration::from_millis(1);
-        assert!(busy.longest() <= since, "the line moves");
+        assert!(tracker.longest_wait() >= pause);
+        let started = Instant::now();
+        tracker.finish_queued_append();
+        let elapsed = started.elapsed() + Duration::from_millis(1);
+        assert!(tracker.longest_wait() <= elapsed, "the line moves");
         std::thread::sleep(pause);
-        assert!(busy.longest() >= pause);
-        busy.appended_queued();
-        assert_eq!(busy.longest(), Duration::ZERO);
+        assert!(tracker.longest_wait() >= pause);
+        tracker.finish_queued_append();
+        assert_eq!(tracker.longest_wait(), Duration::ZERO);
     }
 }

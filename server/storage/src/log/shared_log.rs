@@ -2,43 +2,43 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use super::{
     LogPosition, LogRecord,
-    busy::Busy,
-    opened::{Done, Log, Synced},
+    stall_tracker::DiskStallTracker,
+    writer::{DurableWriteCallback, FsyncOutcome, LogWriter},
 };
 
 /// The log, for whoever has the turn: the log thread; the caller who appends, when nobody else works on the log, so
 /// that an entry is on its way to the disk without another thread having to wake up; and the engine's thread after an
 /// fsync, which begins the next one.
 #[derive(Default)]
-pub(super) struct Owner {
+pub(super) struct SharedRaftLog {
     /// `None` after the end.
-    log: Mutex<Option<Log>>,
+    log: Mutex<Option<LogWriter>>,
     /// What is waited for, and how many appends wait for the log thread.
-    pub(super) busy: Arc<Busy>,
+    pub(super) stalls: Arc<DiskStallTracker>,
     /// How an fsync went. A slot of its own, because the engine's thread must not wait for the log: whoever has it may
     /// be waiting for the engine's thread.
-    synced: Mutex<Option<Synced>>,
+    sync_outcome: Mutex<Option<FsyncOutcome>>,
     /// What is committed and not written yet.
     committed: Mutex<Option<LogPosition>>,
 }
 
-impl std::fmt::Debug for Owner {
+impl std::fmt::Debug for SharedRaftLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Owner").finish_non_exhaustive()
     }
 }
 
-impl Owner {
+impl SharedRaftLog {
     /// Once, when the log is open.
-    pub(super) fn give(&self, log: Log) {
+    pub(super) fn install(&self, log: LogWriter) {
         *self.lock() = Some(log);
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Log>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<LogWriter>> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn try_lock(&self) -> Option<MutexGuard<'_, Option<Log>>> {
+    fn try_lock(&self) -> Option<MutexGuard<'_, Option<LogWriter>>> {
         match self.log.try_lock() {
             Ok(log) => Some(log),
             Err(TryLockError::Poisoned(log)) => Some(log.into_inner()),
@@ -46,13 +46,19 @@ impl Owner {
         }
     }
 
-    fn synced(&self) -> MutexGuard<'_, Option<Synced>> {
-        self.synced.lock().unwrap_or_else(PoisonError::into_inner)
+    fn sync_outcome(&self) -> MutexGuard<'_, Option<FsyncOutcome>> {
+        self.sync_outcome
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Appends at once, unless somebody else works on the log; then `done` comes back.
-    pub(super) fn append_now(&self, records: &mut Vec<LogRecord>, done: Done) -> Result<(), Done> {
-        if self.busy.has_queued() {
+    pub(super) fn try_append(
+        &self,
+        records: &mut Vec<LogRecord>,
+        done: DurableWriteCallback,
+    ) -> Result<(), DurableWriteCallback> {
+        if self.stalls.has_queued() {
             return Err(done);
         }
         let Some(mut guard) = self.try_lock() else {
@@ -62,14 +68,14 @@ impl Owner {
             return Err(done);
         };
         log.append(std::mem::take(records), done);
-        log.go_on(self);
+        log.drive_sync(self);
         drop(guard);
-        self.go_on();
+        self.drive_sync();
         Ok(())
     }
 
     /// Keeps what is committed until something is written.
-    pub(super) fn note_committed(&self, committed: LogPosition) {
+    pub(super) fn set_committed(&self, committed: LogPosition) {
         *self.committed() = Some(committed);
     }
 
@@ -85,24 +91,24 @@ impl Owner {
     }
 
     /// How the last fsync went, once.
-    pub(super) fn take_synced(&self) -> Option<Synced> {
-        self.synced().take()
+    pub(super) fn take_sync_outcome(&self) -> Option<FsyncOutcome> {
+        self.sync_outcome().take()
     }
 
     /// From the engine's thread, after each fsync.
-    pub(super) fn report(&self, synced: Synced) {
-        *self.synced() = Some(synced);
-        self.go_on();
+    pub(super) fn report_sync(&self, sync_outcome: FsyncOutcome) {
+        *self.sync_outcome() = Some(sync_outcome);
+        self.drive_sync();
     }
 
     /// Looks after an fsync that has ended. When somebody else has the log, that one does it before it goes.
-    pub(super) fn go_on(&self) {
-        while self.synced().is_some() {
+    pub(super) fn drive_sync(&self) {
+        while self.sync_outcome().is_some() {
             let Some(mut guard) = self.try_lock() else {
                 return;
             };
             let Some(log) = guard.as_mut() else { return };
-            log.go_on(self);
+            log.drive_sync(self);
         }
     }
 }

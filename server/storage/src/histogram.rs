@@ -4,29 +4,29 @@ use std::{
 };
 
 /// Up to here each microsecond has a bucket of its own.
-const FINE: u64 = 100;
+const LINEAR_RANGE_US: u64 = 100;
 /// Above, two digits are told apart: 11 to 100 of a unit that grows tenfold.
-const DECADE: u64 = 90;
+const BUCKETS_PER_DECADE: u64 = 90;
 /// Up to 100 s; what took longer is in the last bucket.
 const DECADES: u64 = 6;
-const BUCKETS: usize = (FINE + 1 + DECADE * DECADES) as usize;
+const BUCKETS: usize = (LINEAR_RANGE_US + 1 + BUCKETS_PER_DECADE * DECADES) as usize;
 
 /// Counts how long something took since the start. Who notes and who reads wait for nobody.
 #[derive(Debug)]
-pub struct Meter {
+pub struct DurationHistogram {
     buckets: [AtomicU64; BUCKETS],
     sum_us: AtomicU64,
 }
 
 /// What a [`Meter`] has counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Durations {
+pub struct HistogramSnapshot {
     counts: Vec<u64>,
     /// Of all of them, in microseconds.
     pub sum_us: u64,
 }
 
-impl Default for Meter {
+impl Default for DurationHistogram {
     fn default() -> Self {
         Self {
             buckets: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -35,25 +35,25 @@ impl Default for Meter {
     }
 }
 
-impl Meter {
-    pub fn note(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+impl DurationHistogram {
+    pub fn record(&self, duration: Duration) {
+        let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.buckets[bucket(us)].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    pub fn figures(&self) -> Durations {
+    pub fn snapshot(&self) -> HistogramSnapshot {
         let counts = self.buckets.iter().map(|it| it.load(Ordering::Relaxed));
-        Durations {
+        HistogramSnapshot {
             counts: counts.collect(),
             sum_us: self.sum_us.load(Ordering::Relaxed),
         }
     }
 }
 
-impl Durations {
+impl HistogramSnapshot {
     /// How many took at most so long. Exact for bounds of at most two digits, in whatever unit.
-    pub fn at_most(&self, bound: Duration) -> u64 {
+    pub fn count_at_most(&self, bound: Duration) -> u64 {
         let bound = u64::try_from(bound.as_micros()).unwrap_or(u64::MAX);
         self.counts.iter().take(bucket(bound) + 1).sum()
     }
@@ -76,36 +76,36 @@ impl Durations {
     /// What a share `q` (0 to 1) of them did not exceed, rounded up to two digits; `None` where nothing was counted.
     pub fn quantile(&self, q: f64) -> Option<Duration> {
         let rank = (self.count() as f64 * q).ceil().max(1.0) as u64;
-        let mut seen = 0;
+        let mut cumulative = 0;
         let reached = self.counts.iter().position(|count| {
-            seen += count;
-            seen >= rank
+            cumulative += count;
+            cumulative >= rank
         });
-        reached.map(|at| Duration::from_micros(bound(at as u64)))
+        reached.map(|index| Duration::from_micros(upper_bound(index as u64)))
     }
 }
 
 fn bucket(us: u64) -> usize {
-    if us <= FINE {
+    if us <= LINEAR_RANGE_US {
         return us as usize;
     }
     let decade = u64::from((us - 1).ilog10()) - 2;
     if decade >= DECADES {
         return BUCKETS - 1;
     }
-    let digits = us.div_ceil(unit(decade));
-    (FINE + decade * DECADE + digits - 10) as usize
+    let digits = us.div_ceil(bucket_width(decade));
+    (LINEAR_RANGE_US + decade * BUCKETS_PER_DECADE + digits - 10) as usize
 }
 
 /// The longest that a bucket counts, in microseconds.
-fn bound(bucket: u64) -> u64 {
-    match bucket.checked_sub(FINE + 1) {
+fn upper_bound(bucket: u64) -> u64 {
+    match bucket.checked_sub(LINEAR_RANGE_US + 1) {
         None => bucket,
-        Some(above) => (above % DECADE + 11) * unit(above / DECADE),
+        Some(above) => (above % BUCKETS_PER_DECADE + 11) * bucket_width(above / BUCKETS_PER_DECADE),
     }
 }
 
-fn unit(decade: u64) -> u64 {
+fn bucket_width(decade: u64) -> u64 {
     10_u64.pow(decade as u32 + 1)
 }
 
@@ -113,32 +113,32 @@ fn unit(decade: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn metered(us: &[u64]) -> Durations {
-        let meter = Meter::default();
+    fn snapshot_of(us: &[u64]) -> HistogramSnapshot {
+        let histogram = DurationHistogram::default();
         for us in us {
-            meter.note(Duration::from_micros(*us));
+            histogram.record(Duration::from_micros(*us));
         }
-        meter.figures()
+        histogram.snapshot()
     }
 
     #[test]
     fn each_duration_counts_up_to_its_bound_and_not_below() {
-        let figures = metered(&[900, 1_000, 1_001, 7_000_000]);
-        assert_eq!(figures.sum_us, 7_002_901);
-        let at_most = |ms| figures.at_most(Duration::from_millis(ms));
+        let snapshot = snapshot_of(&[900, 1_000, 1_001, 7_000_000]);
+        assert_eq!(snapshot.sum_us, 7_002_901);
+        let at_most = |ms| snapshot.count_at_most(Duration::from_millis(ms));
         assert_eq!([1, 2, 5_000, 7_000].map(at_most), [2, 3, 3, 4]);
-        assert_eq!(figures.count(), 4);
+        assert_eq!(snapshot.count(), 4);
     }
 
     #[test]
     fn a_bucket_ends_where_the_next_one_begins() {
-        for at in 0..BUCKETS as u64 {
-            assert_eq!(bucket(bound(at)), at as usize);
+        for index in 0..BUCKETS as u64 {
+            assert_eq!(bucket(upper_bound(index)), index as usize);
             assert_eq!(
-                bucket(bound(at) + 1),
-                (at as usize + 1).min(BUCKETS - 1),
+                bucket(upper_bound(index) + 1),
+                (index as usize + 1).min(BUCKETS - 1),
                 "after {} µs",
-                bound(at)
+                upper_bound(index)
             );
         }
         assert_eq!(bucket(u64::MAX), BUCKETS - 1);
@@ -148,23 +148,23 @@ mod tests {
     fn a_quantile_is_right_in_two_digits_and_absent_where_nothing_was() {
         let mut us = vec![2_140; 98];
         us.extend([41_250, 99_000]);
-        let figures = metered(&us);
-        let quantile = |q| figures.quantile(q).map(|it| it.as_micros());
+        let snapshot = snapshot_of(&us);
+        let quantile = |q| snapshot.quantile(q).map(|it| it.as_micros());
         assert_eq!(quantile(0.5), Some(2_200));
         assert_eq!(quantile(0.99), Some(42_000));
         assert_eq!(quantile(1.0), Some(99_000));
-        assert_eq!(Durations::default().quantile(0.99), None);
+        assert_eq!(HistogramSnapshot::default().quantile(0.99), None);
     }
 
     #[test]
-    fn what_came_since_is_told_apart_from_what_was_before() {
-        let meter = Meter::default();
-        meter.note(Duration::from_secs(3));
-        let before = meter.figures();
-        meter.note(Duration::from_millis(4));
-        let since = meter.figures().since(&before);
+    fn the_difference_of_two_snapshots_has_only_the_later_durations() {
+        let histogram = DurationHistogram::default();
+        histogram.record(Duration::from_secs(3));
+        let before = histogram.snapshot();
+        histogram.record(Duration::from_millis(4));
+        let since = histogram.snapshot().since(&before);
         assert_eq!(since.count(), 1);
         assert_eq!(since.quantile(0.99), Some(Duration::from_millis(4)));
-        assert_eq!(before.since(&Durations::default()), before);
+        assert_eq!(before.since(&HistogramSnapshot::default()), before);
     }
 }

@@ -5,57 +5,57 @@
 const LIST_BITS: u32 = 12;
 /// Of a place in a pack the last bits are the record's length.
 const LENGTH_BITS: u32 = 24;
-const ALONE: u64 = 1 << 63;
+const STANDALONE_FLAG: u64 = 1 << 63;
 
 /// Entries by hash.
 #[derive(Debug)]
-pub(super) struct Table {
-    lists: Vec<Vec<Entry>>,
+pub(super) struct RecordLocationTable {
+    lists: Vec<Vec<RecordIndexEntry>>,
     len: usize,
 }
 
 /// What is known of a record. Packed, because of the room that eight-byte numbers would be rounded up to.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(4))]
-pub(super) struct Entry {
+pub(super) struct RecordIndexEntry {
     hash: u64,
-    place: u64,
+    location: u64,
     pub(super) checksum: u32,
 }
 
 /// Where a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum RecordLocation {
     /// Under its own key; so many bytes.
-    Alone(u32),
+    Standalone(u32),
     /// In the pack with this number, where it takes so many bytes: less than 16 MiB, and mostly a few hundred.
     Packed(u64, u32),
 }
 
-impl Entry {
-    pub(super) fn new(hash: u64, checksum: u32, place: Place) -> Self {
-        let place = match place {
-            Place::Alone(bytes) => ALONE | u64::from(bytes),
-            Place::Packed(number, bytes) => (number << LENGTH_BITS) | u64::from(bytes),
+impl RecordIndexEntry {
+    pub(super) fn new(hash: u64, checksum: u32, location: RecordLocation) -> Self {
+        let location = match location {
+            RecordLocation::Standalone(bytes) => STANDALONE_FLAG | u64::from(bytes),
+            RecordLocation::Packed(number, bytes) => (number << LENGTH_BITS) | u64::from(bytes),
         };
         Self {
             hash,
-            place,
+            location,
             checksum,
         }
     }
 
-    pub(super) fn place(self) -> Place {
-        let place = self.place;
-        if place & ALONE != 0 {
-            return Place::Alone(place as u32);
+    pub(super) fn location(self) -> RecordLocation {
+        let location = self.location;
+        if location & STANDALONE_FLAG != 0 {
+            return RecordLocation::Standalone(location as u32);
         }
-        let bytes = place & ((1 << LENGTH_BITS) - 1);
-        Place::Packed(place >> LENGTH_BITS, bytes as u32)
+        let bytes = location & ((1 << LENGTH_BITS) - 1);
+        RecordLocation::Packed(location >> LENGTH_BITS, bytes as u32)
     }
 }
 
-impl Default for Table {
+impl Default for RecordLocationTable {
     fn default() -> Self {
         Self {
             lists: vec![Vec::new(); 1 << LIST_BITS],
@@ -64,38 +64,38 @@ impl Default for Table {
     }
 }
 
-impl Table {
+impl RecordLocationTable {
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn get(&self, hash: u64) -> Option<Entry> {
+    pub(super) fn get(&self, hash: u64) -> Option<RecordIndexEntry> {
         let (list, found) = self.find(hash);
         Some(self.lists[list][found.ok()?])
     }
 
     /// The entry that had the same hash.
-    pub(super) fn insert(&mut self, entry: Entry) -> Option<Entry> {
+    pub(super) fn insert(&mut self, entry: RecordIndexEntry) -> Option<RecordIndexEntry> {
         let (list, found) = self.find(entry.hash);
         let list = &mut self.lists[list];
         match found {
-            Ok(at) => Some(std::mem::replace(&mut list[at], entry)),
-            Err(at) => {
+            Ok(index) => Some(std::mem::replace(&mut list[index], entry)),
+            Err(index) => {
                 if list.len() == list.capacity() {
                     list.reserve_exact(4 + list.len() / 8);
                 }
-                list.insert(at, entry);
+                list.insert(index, entry);
                 self.len += 1;
                 None
             }
         }
     }
 
-    pub(super) fn remove(&mut self, hash: u64) -> Option<Entry> {
+    pub(super) fn remove(&mut self, hash: u64) -> Option<RecordIndexEntry> {
         let (list, found) = self.find(hash);
-        let gone = self.lists[list].remove(found.ok()?);
+        let removed = self.lists[list].remove(found.ok()?);
         self.len -= 1;
-        Some(gone)
+        Some(removed)
     }
 
     /// The list, and where in it the hash is or belongs.
@@ -114,35 +114,41 @@ mod tests {
 
     #[test]
     fn a_table_holds_what_a_map_would() {
-        let (mut table, mut map) = (Table::default(), BTreeMap::new());
+        let (mut table, mut map) = (RecordLocationTable::default(), BTreeMap::new());
         for n in 0..20_000_u32 {
             // A thousand hashes of two lists.
             let hash = u64::from(n * 7_919 % 1_009) << 43;
-            let place = match n % 3 {
-                0 => Place::Alone(u32::MAX - n),
-                _ => Place::Packed(u64::from(n) << 20, (1 << 24) - 1 - n),
+            let location = match n % 3 {
+                0 => RecordLocation::Standalone(u32::MAX - n),
+                _ => RecordLocation::Packed(u64::from(n) << 20, (1 << 24) - 1 - n),
             };
-            let told = |entry: Entry| (entry.checksum, entry.place());
+            let fields = |entry: RecordIndexEntry| (entry.checksum, entry.location());
             if n.is_multiple_of(5) {
-                assert_eq!(table.remove(hash).map(told), map.remove(&hash));
+                assert_eq!(table.remove(hash).map(fields), map.remove(&hash));
             } else {
-                let before = table.insert(Entry::new(hash, n, place)).map(told);
-                assert_eq!(before, map.insert(hash, (n, place)));
+                let previous = table
+                    .insert(RecordIndexEntry::new(hash, n, location))
+                    .map(fields);
+                assert_eq!(previous, map.insert(hash, (n, location)));
             }
-            assert_eq!(table.get(hash).map(told), map.get(&hash).copied());
+            assert_eq!(table.get(hash).map(fields), map.get(&hash).copied());
             assert_eq!(table.len(), map.len());
         }
     }
 
     #[test]
     fn a_million_records_take_less_than_24_mib() {
-        let mut table = Table::default();
+        let mut table = RecordLocationTable::default();
         for n in 0..1_000_000_u64 {
             let hash = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            table.insert(Entry::new(hash, 0, Place::Alone(1)));
+            table.insert(RecordIndexEntry::new(
+                hash,
+                0,
+                RecordLocation::Standalone(1),
+            ));
         }
         let entries: usize = table.lists.iter().map(Vec::capacity).sum();
-        let bytes = entries * size_of::<Entry>();
+        let bytes = entries * size_of::<RecordIndexEntry>();
         assert!(bytes < 24 << 20, "{bytes}");
     }
 }

@@ -5,16 +5,16 @@ use std::{
 };
 
 /// What may wait for the disk at a time: the log's fsyncs on the same disk would wait behind more.
-const SYNC_EVERY: usize = 4 * 1024 * 1024;
+const MAX_UNSYNCED_BYTES: usize = 4 * 1024 * 1024;
 
 /// A file that goes to the disk while it is written, and not all of it at the end.
 #[derive(Debug)]
-pub(super) struct Paced {
+pub(super) struct IncrementalSyncFile {
     file: File,
     unsynced: usize,
 }
 
-impl Paced {
+impl IncrementalSyncFile {
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         let file = File::create(path)?;
         Ok(Self { file, unsynced: 0 })
@@ -26,11 +26,11 @@ impl Paced {
     }
 }
 
-impl Write for Paced {
+impl Write for IncrementalSyncFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.unsynced += written;
-        if self.unsynced >= SYNC_EVERY {
+        if self.unsynced >= MAX_UNSYNCED_BYTES {
             self.file.sync_data()?;
             self.unsynced = 0;
         }

@@ -1,0 +1,126 @@
+use super::{
+    PACK_PREFIX, RECORD_PREFIX,
+    location_table::RecordLocation,
+    packs::{MAX_PACKED_VALUE_BYTES, RecordPackBuilder, parse_entries},
+    record_index::RecordIndex,
+};
+use crate::record;
+
+/// So much is copied out of old packs beside a batch, whatever its size.
+const MIN_COMPACTION_BYTES: usize = 64 * 1024;
+
+/// One batch in the making.
+pub(super) struct StateBatchBuilder<'a> {
+    index: &'a mut RecordIndex,
+    batch: sled::Batch,
+    pack_builder: RecordPackBuilder,
+    first_new_pack: u64,
+    bytes: usize,
+    compacted_bytes: usize,
+}
+
+impl<'a> StateBatchBuilder<'a> {
+    pub(super) fn begin(index: &'a mut RecordIndex) -> Self {
+        let pack_builder = index.packs.builder();
+        Self {
+            first_new_pack: pack_builder.number(),
+            pack_builder,
+            index,
+            batch: sled::Batch::default(),
+            bytes: 0,
+            compacted_bytes: 0,
+        }
+    }
+
+    pub(super) fn add_change(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.bytes += key.len() + value.map_or(0, <[u8]>::len);
+        match value {
+            Some(value) if value.len() <= MAX_PACKED_VALUE_BYTES => self.pack(key, value),
+            Some(value) => {
+                let full_key = record_key(key);
+                let sealed = record::seal(&full_key, value);
+                let previous = self.index.put(key, value, crc32fast::hash(&sealed), None);
+                self.batch.insert(full_key, sealed);
+                if matches!(previous, Some(RecordLocation::Packed(..))) {
+                    self.add_tombstone(key);
+                }
+            }
+            None => match self.index.remove(key) {
+                // Came and went since the last batch.
+                None => {}
+                Some(RecordLocation::Standalone(_)) => self.batch.remove(record_key(key)),
+                Some(RecordLocation::Packed(..)) => self.add_tombstone(key),
+            },
+        }
+    }
+
+    fn pack(&mut self, key: &[u8], value: &[u8]) {
+        let number = self.pack_builder.push(key, Some(value));
+        let checksum = record::checksum(key, value);
+        let previous = self.index.put(key, value, checksum, Some(number));
+        if matches!(previous, Some(RecordLocation::Standalone(_))) {
+            self.batch.remove(record_key(key));
+        }
+    }
+
+    /// Older packs may mention it.
+    fn add_tombstone(&mut self, key: &[u8]) {
+        let number = self.pack_builder.push(key, None);
+        self.index.packs.add(number, key, None);
+    }
+
+    /// Copies what lives in the oldest packs into new ones, twice as much as was written: so it keeps up.
+    pub(super) fn compact_packs(&mut self, db: &sled::Db) -> Result<(), String> {
+        let mut budget = MIN_COMPACTION_BYTES + 2 * self.bytes;
+        while let Some(oldest) = self.index.packs.next_to_compact()
+            && oldest < self.first_new_pack
+        {
+            let key = pack_key(oldest);
+            let stored = db.get(key).map_err(|error| error.to_string())?;
+            let sealed = stored.ok_or_else(|| format!("pack {oldest} is gone"))?;
+            let content = record::open(&key, &sealed)?;
+            let entries =
+                parse_entries(content).ok_or_else(|| format!("pack {oldest} is incomplete"))?;
+            for (key, value) in entries {
+                let is_live = matches!(self.index.location(key), Some(RecordLocation::Packed(number, _)) if number == oldest);
+                if let (true, Some(value)) = (is_live, value) {
+                    self.pack(key, value);
+                }
+            }
+            self.index.packs.remove(oldest);
+            self.batch.remove(&key);
+            self.compacted_bytes += content.len();
+            budget = budget.saturating_sub(content.len());
+            if budget == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// What the engine reads and writes for this batch, in bytes and at most.
+    pub(super) fn io_bytes(&self) -> usize {
+        self.bytes + 2 * self.compacted_bytes
+    }
+
+    pub(super) fn finish(mut self) -> sled::Batch {
+        for (number, content) in self.pack_builder.finish() {
+            let key = pack_key(number);
+            self.batch.insert(&key, record::seal(&key, &content));
+        }
+        self.batch
+    }
+}
+
+pub(super) fn pack_key(number: u64) -> [u8; 9] {
+    let mut key = [PACK_PREFIX; 9];
+    key[1..].copy_from_slice(&number.to_be_bytes());
+    key
+}
+
+fn record_key(key: &[u8]) -> Vec<u8> {
+    let mut full_key = Vec::with_capacity(1 + key.len());
+    full_key.push(RECORD_PREFIX);
+    full_key.extend_from_slice(key);
+    full_key
+}

@@ -1,0 +1,71 @@
+use super::{
+    StateRecord, batch_builder::StateBatchBuilder, engine::SledEngine,
+    packs::MAX_PACKED_VALUE_BYTES, record_index::RecordIndex,
+};
+use crate::failpoint;
+
+/// What is written in one batch when everything is replaced, so that no more of it is in memory at a time.
+pub(super) const CHUNK_BYTES: usize = 4 * 1024 * 1024;
+
+/// Records that are written together.
+#[derive(Default)]
+struct RecordChunk {
+    records: Vec<StateRecord>,
+    bytes: usize,
+}
+
+/// Writes all records but the last part, which it gives back: the position belongs to that.
+pub(super) fn write_chunks(
+    engine: &mut SledEngine,
+    index: &mut RecordIndex,
+    records: impl IntoIterator<Item = StateRecord>,
+    fetch_value: impl Fn(&[u8]) -> Option<Vec<u8>>,
+) -> sled::Result<sled::Batch> {
+    failpoint::reach("install-part");
+    let mut chunk = RecordChunk::default();
+    // Those that are not packed go in the order of the tree. In any other the engine would read their neighbours again and
+    // again, and have all of them in memory.
+    let mut standalone_keys = Vec::new();
+    for (key, value) in records {
+        if value.len() > MAX_PACKED_VALUE_BYTES {
+            standalone_keys.push(key);
+        } else {
+            chunk.add((key, value), engine, index)?;
+        }
+    }
+    standalone_keys.sort_unstable();
+    for key in standalone_keys {
+        if let Some(value) = fetch_value(&key) {
+            chunk.add((key, value), engine, index)?;
+        }
+    }
+    Ok(chunk.into_batch(index))
+}
+
+impl RecordChunk {
+    fn add(
+        &mut self,
+        record: StateRecord,
+        engine: &mut SledEngine,
+        index: &mut RecordIndex,
+    ) -> sled::Result<()> {
+        self.bytes += record.0.len() + record.1.len();
+        self.records.push(record);
+        if self.bytes >= CHUNK_BYTES {
+            let full = std::mem::take(self);
+            let bytes = full.bytes;
+            engine.write(full.into_batch(index))?;
+            engine.count_io(bytes)?;
+            failpoint::reach("install-part");
+        }
+        Ok(())
+    }
+
+    fn into_batch(self, index: &mut RecordIndex) -> sled::Batch {
+        let mut builder = StateBatchBuilder::begin(index);
+        for (key, value) in self.records {
+            builder.add_change(&key, Some(&value));
+        }
+        builder.finish()
+    }
+}
