@@ -31,7 +31,7 @@ use crate::GossipError;
 /// - `cargo xtask bench gossip` measures all this; `server/bench/FIGURES.md` has the
 ///   figures.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Config {
+pub struct GossipConfig {
     /// One member is probed in each period.
     pub probe_period_ms: u64,
     /// A direct probe without an answer for this long is repeated, and retried
@@ -39,7 +39,7 @@ pub struct Config {
     pub probe_timeout_ms: u64,
     /// How long others are asked about a member that answers no probe before
     /// it is suspected.
-    pub doubt_ms: u64,
+    pub pre_suspicion_ms: u64,
     /// A suspect that has not refuted for this long is down, when enough
     /// others have confirmed.
     pub suspect_min_ms: u64,
@@ -64,19 +64,19 @@ pub struct Config {
     pub forget_after_s: u64,
 }
 
-impl Default for Config {
+impl Default for GossipConfig {
     fn default() -> Self {
         Self::lan()
     }
 }
 
-impl Config {
+impl GossipConfig {
     /// A local network. The reasons are above.
     pub const fn lan() -> Self {
         Self {
             probe_period_ms: 750,
             probe_timeout_ms: 190,
-            doubt_ms: 600,
+            pre_suspicion_ms: 600,
             suspect_min_ms: 500,
             suspect_max_ms: 5_000,
             confirmations: 3,
@@ -92,7 +92,7 @@ impl Config {
 
     /// How long a probe takes that has no answer: its four pings, and as long
     /// again as between the last two for the answer.
-    pub(crate) fn probe_ms(&self) -> u64 {
+    pub(crate) fn probe_duration_ms(&self) -> u64 {
         (self.probe_timeout_ms * 10 / 3).min(self.probe_period_ms)
     }
 
@@ -103,7 +103,7 @@ impl Config {
     pub(crate) fn validate(&self) -> Result<(), GossipError> {
         let periods = [
             self.probe_timeout_ms,
-            self.doubt_ms,
+            self.pre_suspicion_ms,
             self.suspect_min_ms,
             self.accuse_period_ms,
             self.gossip_period_ms,
@@ -139,9 +139,9 @@ impl Config {
 /// `n·e^-kp`. With `k = 1.5·ln n + 8` that is 1 in 30,000 at 100 members, and 1
 /// in 600 at 1,000 members and a loss of 30 %; who missed one finds out by itself
 /// seconds later, which is too late for those who wait for it.
-pub(crate) fn transmissions(members: usize) -> u8 {
-    let wanted = (1.5 * ((members + 1) as f64).ln()).ceil() + 8.0;
-    wanted.clamp(9.0, 30.0) as u8
+pub(crate) fn retransmit_limit(members: usize) -> u8 {
+    let limit = (1.5 * ((members + 1) as f64).ln()).ceil() + 8.0;
+    limit.clamp(9.0, 30.0) as u8
 }
 
 #[cfg(test)]
@@ -150,23 +150,23 @@ mod tests {
 
     #[test]
     fn news_is_repeated_more_often_in_a_larger_pool() {
-        assert_eq!(transmissions(3), 11);
-        assert!(transmissions(5_000) > transmissions(100));
+        assert_eq!(retransmit_limit(3), 11);
+        assert!(retransmit_limit(5_000) > retransmit_limit(100));
     }
 
     #[test]
     fn settings_that_leave_no_time_are_refused() {
-        let late = Config {
+        let late = GossipConfig {
             probe_timeout_ms: 400,
-            ..Config::lan()
+            ..GossipConfig::lan()
         };
         let message = late.validate().unwrap_err().to_string();
         assert!(message.contains("probe_period_ms"), "{message}");
-        let short = Config {
+        let short = GossipConfig {
             suspect_max_ms: 1,
-            ..Config::lan()
+            ..GossipConfig::lan()
         };
         assert!(short.validate().is_err());
-        assert!(Config::lan().validate().is_ok());
+        assert!(GossipConfig::lan().validate().is_ok());
     }
 }

@@ -1,6 +1,6 @@
 /// What went over the wire since the start, and what was refused.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counters {
+pub struct GossipCounters {
     /// Datagrams received, refused ones included.
     pub packets_in: u64,
     /// Bytes received, refused ones included.

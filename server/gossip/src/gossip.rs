@@ -8,57 +8,57 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::config::Config;
-use crate::counters::Counters;
-use crate::engine::{Engine, Start};
+use crate::config::GossipConfig;
+use crate::counters::GossipCounters;
+use crate::engine::{GossipEngine, GossipEngineOptions};
 use crate::error::GossipError;
-use crate::hint::Hint;
-use crate::identity::{Identity, Role};
+use crate::hint::ClusterHint;
+use crate::identity::{MemberIdentity, MemberRole};
 use crate::keys::KeyRing;
-use crate::member::{Acquaintance, Duplicate, LostMember, Member, MemberEvent};
-use crate::seal::MAX_PACKET_BYTES;
+use crate::member::{DownMember, DuplicateMemberId, GossipMember, MemberDetails, MemberEvent};
+use crate::packet_codec::MAX_PACKET_BYTES;
 
 /// Events kept for a slow receiver; beyond, it sees a lag.
 const EVENT_CAPACITY: usize = 4_096;
 /// Packets that are taken in a row before the timers have their turn: what lies
 /// unread in the socket must not count as missing.
-const PACKETS_IN_A_ROW: usize = 512;
+const MAX_PACKETS_PER_POLL: usize = 512;
 /// The engine's clock when it begins: a year, so that members which went down in
 /// an earlier run have their time on it.
-const BEGIN: Duration = Duration::from_secs(31_536_000);
+const CLOCK_OFFSET: Duration = Duration::from_secs(31_536_000);
 /// The task looks at the clock at least this often.
-const LONGEST_SLEEP: Duration = Duration::from_millis(100);
+const MAX_SLEEP: Duration = Duration::from_millis(100);
 
 /// Handle to a running member. Cheap to clone; when the last clone is dropped
 /// the member falls silent, as in a crash. [`Gossip::leave`] says goodbye.
 #[derive(Debug, Clone)]
-pub struct Gossip {
-    inner: Arc<Running>,
+pub struct GossipHandle {
+    inner: Arc<GossipTask>,
 }
 
 #[derive(Debug)]
-struct Running {
-    shared: Arc<Shared>,
+struct GossipTask {
+    driver: Arc<GossipDriver>,
     task: JoinHandle<()>,
 }
 
-impl Drop for Running {
+impl Drop for GossipTask {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
 #[derive(Debug)]
-struct Shared {
+struct GossipDriver {
     socket: UdpSocket,
     /// Locked for one step at a time, never across an await.
-    engine: Mutex<Engine>,
+    engine: Mutex<GossipEngine>,
     origin: Instant,
     events: broadcast::Sender<MemberEvent>,
-    hint: watch::Sender<Hint>,
+    hint: watch::Sender<ClusterHint>,
 }
 
-impl Gossip {
+impl GossipHandle {
     /// Starts a member on a bound socket.
     ///
     /// `advertise` is the address that others send to; the socket itself may be
@@ -68,97 +68,99 @@ impl Gossip {
         socket: UdpSocket,
         advertise: SocketAddr,
         id: Uuid,
-        role: Role,
+        role: MemberRole,
         keys: KeyRing,
-        config: Config,
-    ) -> Result<Gossip, GossipError> {
-        let identity = Identity {
+        config: GossipConfig,
+    ) -> Result<GossipHandle, GossipError> {
+        let identity = MemberIdentity {
             id,
             role,
             addr: advertise,
-            bump: unix_ms(),
+            incarnation: unix_ms(),
         };
-        let engine = Engine::new(Start {
+        let engine = GossipEngine::new(GossipEngineOptions {
             identity,
             keys,
             config,
             seed: rand::random(),
             instance: rand::random(),
-            now_ms: ms(BEGIN),
+            now_ms: to_millis(CLOCK_OFFSET),
         })?;
         // Sending later never waits, so the socket must be known as ready.
         socket.writable().await?;
-        let shared = Arc::new(Shared {
+        let driver = Arc::new(GossipDriver {
             socket,
             engine: Mutex::new(engine),
             origin: Instant::now(),
             events: broadcast::Sender::new(EVENT_CAPACITY),
-            hint: watch::Sender::new(Hint::default()),
+            hint: watch::Sender::new(ClusterHint::default()),
         });
-        let task = tokio::spawn(run(shared.clone()));
-        let inner = Arc::new(Running { shared, task });
-        Ok(Gossip { inner })
+        let task = tokio::spawn(run(driver.clone()));
+        let inner = Arc::new(GossipTask { driver, task });
+        Ok(GossipHandle { inner })
     }
 
     /// Contacts the seeds now, and again by itself as long as they are not
     /// living members. At most 64 seeds are kept.
     pub fn join(&self, seeds: &[SocketAddr]) {
-        self.shared().step(|engine, now| engine.join(now, seeds));
+        self.driver().step(|engine, now| engine.join(now, seeds));
     }
 
     /// Offers a hint: each newer part (leader and managers by term, generation)
     /// is kept and spread. Leader and managers are for the leader to set; a
     /// change within its term counts as newer. Managers that do not fit into
     /// 512 bytes are cut off.
-    pub fn set_hint(&self, hint: Hint) {
-        self.shared().step(|engine, now| engine.set_hint(now, hint));
+    pub fn set_hint(&self, hint: ClusterHint) {
+        self.driver().step(|engine, now| engine.set_hint(now, hint));
     }
 
     /// Members that went down, the newest first, at most 64: for
     /// [`Gossip::recall`] after a restart.
-    pub fn lost(&self) -> Vec<LostMember> {
-        self.shared().lock().lost()
+    pub fn down_members(&self) -> Vec<DownMember> {
+        self.driver().lock().down_members()
     }
 
     /// Remembers members that went down in an earlier run, and greets them as if
     /// it had gone on: after a partition they are the way to its other side.
-    pub fn recall(&self, lost: &[LostMember]) {
-        self.shared().step(|engine, now| engine.recall(now, lost));
+    pub fn restore_down_members(&self, members: &[DownMember]) {
+        self.driver()
+            .step(|engine, now| engine.restore_down_members(now, members));
     }
 
     /// The newest hint, now and as it changes.
-    pub fn hint(&self) -> watch::Receiver<Hint> {
-        self.shared().hint.subscribe()
+    pub fn hint(&self) -> watch::Receiver<ClusterHint> {
+        self.driver().hint.subscribe()
     }
 
     /// Everybody ever seen (at most 20,000) but ourselves, in no order.
-    pub fn members(&self) -> Vec<Member> {
-        self.shared().lock().members()
+    pub fn members(&self) -> Vec<GossipMember> {
+        self.driver().lock().members()
     }
 
     /// Changes from now on. A receiver that lags calls [`Gossip::members`].
     pub fn events(&self) -> broadcast::Receiver<MemberEvent> {
-        self.shared().events.subscribe()
+        self.driver().events.subscribe()
     }
 
     /// Spreads that this member ended on purpose, for one who knows it from
     /// elsewhere. Does nothing for an id never seen. If it lives after all, it
     /// is alive again within a second or two.
-    pub fn leave_notice(&self, id: Uuid) {
-        self.shared()
-            .step(|engine, now| engine.leave_notice(now, id));
+    pub fn announce_left(&self, id: Uuid) {
+        self.driver()
+            .step(|engine, now| engine.announce_left(now, id));
     }
 
     /// Says goodbye and stops, also for clones of this handle. Repeats itself
     /// until three members (or all, when fewer) have confirmed or `timeout` is
     /// over; true when somebody has confirmed or nobody was ever there.
     pub async fn leave(self, timeout: Duration) -> bool {
-        self.say_goodbye(timeout, Engine::begin_leave).await
+        self.leave_and_stop(timeout, GossipEngine::begin_leave)
+            .await
     }
 
     /// The same for a member that is not to be expected back.
-    pub async fn leave_for_good(self, timeout: Duration) -> bool {
-        self.say_goodbye(timeout, Engine::begin_leave_for_good)
+    pub async fn leave_permanently(self, timeout: Duration) -> bool {
+        self.leave_and_stop(timeout, GossipEngine::begin_permanent_leave)
             .await
     }
 
@@ -166,18 +168,19 @@ impl Gossip {
     /// back: others see it as withdrawn. Members of earlier versions see one
     /// that left, or one that is down.
     pub async fn withdraw(self, timeout: Duration) -> bool {
-        self.say_goodbye(timeout, Engine::begin_withdrawal).await
+        self.leave_and_stop(timeout, GossipEngine::begin_withdrawal)
+            .await
     }
 
-    async fn say_goodbye(self, timeout: Duration, begin: fn(&mut Engine, u64)) -> bool {
-        let shared = self.shared();
+    async fn leave_and_stop(self, timeout: Duration, begin: fn(&mut GossipEngine, u64)) -> bool {
+        let driver = self.driver();
         let deadline = Instant::now() + timeout;
-        shared.step(begin);
-        while !shared.lock().has_left() && Instant::now() < deadline {
+        driver.step(begin);
+        while !driver.lock().has_left() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.inner.task.abort();
-        let engine = shared.lock();
+        let engine = driver.lock();
         engine.has_left() || engine.leave_acks().is_some_and(|acks| acks > 0)
     }
 
@@ -185,88 +188,92 @@ impl Gossip {
     /// one who must know, and not only believe, that it lives. Of one that is
     /// down or unknown, others are asked what they have heard: it may have said
     /// goodbye while we were away.
-    pub fn ask(&self, id: Uuid) {
-        self.shared().step(|engine, now| engine.ask(now, id));
+    pub fn check_liveness(&self, id: Uuid) {
+        self.driver()
+            .step(|engine, now| engine.check_liveness(now, id));
     }
 
     /// When the newest question was asked that the member has answered. Only of
     /// members that were asked within the last minute.
-    pub fn answered(&self, id: Uuid) -> Option<std::time::Instant> {
-        let shared = self.shared();
-        let asked_ms = shared.lock().answered_ms(id)?;
-        Some(shared.instant(asked_ms).into_std())
+    pub fn confirmed_alive_at(&self, id: Uuid) -> Option<std::time::Instant> {
+        let driver = self.driver();
+        let confirmed_ms = driver.lock().confirmed_alive_ms(id)?;
+        Some(driver.instant(confirmed_ms).into_std())
     }
 
     /// Whether this member has left, and said that it is not to be expected back.
-    pub fn has_left_for_good(&self, id: Uuid) -> bool {
-        self.shared().lock().has_left_for_good(id)
+    pub fn has_left_permanently(&self, id: Uuid) -> bool {
+        self.driver().lock().has_left_permanently(id)
     }
 
     /// Ids that two living processes use, seen in the last half minute.
-    pub fn duplicates(&self) -> Vec<Duplicate> {
-        self.shared().lock().duplicates()
+    pub fn duplicates(&self) -> Vec<DuplicateMemberId> {
+        self.driver().lock().duplicates()
     }
 
     /// How gossip stands with one member, if it has ever heard of it.
-    pub fn acquaintance(&self, id: Uuid) -> Option<Acquaintance> {
-        self.shared().lock().acquaintance(id)
+    pub fn member_details(&self, id: Uuid) -> Option<MemberDetails> {
+        self.driver().lock().member_details(id)
     }
 
     /// From our newest pings that were answered at once to their answers: at
     /// most 1,024, oldest first.
     pub fn round_trips(&self) -> Vec<Duration> {
-        let newest = self.shared().lock().round_trips_us();
-        newest.into_iter().map(Duration::from_micros).collect()
+        let round_trips_us = self.driver().lock().round_trips_us();
+        round_trips_us
+            .into_iter()
+            .map(Duration::from_micros)
+            .collect()
     }
 
     /// Replaces the key ring, from the next packet on.
     pub fn set_keys(&self, keys: KeyRing) {
-        self.shared().lock().set_keys(keys);
+        self.driver().lock().set_keys(keys);
     }
 
     /// Tells all that this member is reached at another address from now on.
     pub fn set_address(&self, addr: SocketAddr) {
-        self.shared()
+        self.driver()
             .step(|engine, now| engine.set_address(now, addr));
     }
 
     /// What was sent, received and refused since the start.
-    pub fn counters(&self) -> Counters {
-        self.shared().lock().counters()
+    pub fn counters(&self) -> GossipCounters {
+        self.driver().lock().counters()
     }
 
     /// Our own identity in its present life.
-    pub fn identity(&self) -> Identity {
-        self.shared().lock().identity()
+    pub fn identity(&self) -> MemberIdentity {
+        self.driver().lock().identity()
     }
 
-    fn shared(&self) -> &Shared {
-        &self.inner.shared
+    fn driver(&self) -> &GossipDriver {
+        &self.inner.driver
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Engine> {
+impl GossipDriver {
+    fn lock(&self) -> MutexGuard<'_, GossipEngine> {
         self.engine.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The engine's clock.
     fn now(&self) -> Duration {
-        BEGIN + self.origin.elapsed()
+        CLOCK_OFFSET + self.origin.elapsed()
     }
 
     /// When the engine's clock shows this.
     fn instant(&self, engine_ms: u64) -> Instant {
-        self.origin + Duration::from_millis(engine_ms).saturating_sub(BEGIN)
+        self.origin + Duration::from_millis(engine_ms).saturating_sub(CLOCK_OFFSET)
     }
 
     /// One step of the engine and what follows from it. Events are sent under
     /// the lock so that they come in order.
-    fn step(&self, act: impl FnOnce(&mut Engine, u64)) {
+    fn step(&self, action: impl FnOnce(&mut GossipEngine, u64)) {
         let mut engine = self.lock();
         let now = self.now();
         engine.set_clock_us(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
-        act(&mut engine, ms(now));
+        action(&mut engine, to_millis(now));
         let output = engine.take_output();
         for (to, packet) in output.packets {
             if let Err(error) = self.socket.try_send_to(&packet, to) {
@@ -290,7 +297,7 @@ impl Shared {
         self.hint.send_modify(|hint| *hint = self.lock().hint());
     }
 
-    fn take(&self, buffer: &[u8], received: Option<(usize, SocketAddr)>) {
+    fn handle_datagram(&self, buffer: &[u8], received: Option<(usize, SocketAddr)>) {
         if let Some(packet) = received.and_then(|(length, _)| buffer.get(..length)) {
             self.step(|engine, now| engine.handle_packet(now, packet));
         }
@@ -298,37 +305,37 @@ impl Shared {
 
     fn next_deadline(&self) -> Instant {
         let at = self.instant(self.lock().next_deadline_ms());
-        at.min(Instant::now() + LONGEST_SLEEP)
+        at.min(Instant::now() + MAX_SLEEP)
     }
 }
 
-async fn run(shared: Arc<Shared>) {
+async fn run(driver: Arc<GossipDriver>) {
     // One byte more than allowed shows that a datagram was too long.
     let mut buffer = vec![0; MAX_PACKET_BYTES + 1];
     loop {
-        let deadline = shared.next_deadline();
+        let deadline = driver.next_deadline();
         tokio::select! {
             biased;
-            received = shared.socket.recv_from(&mut buffer) => {
+            received = driver.socket.recv_from(&mut buffer) => {
                 if let Err(error) = &received {
                     tracing::debug!(%error, "gossip socket");
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                shared.take(&buffer, received.ok());
-                for _ in 0..PACKETS_IN_A_ROW {
-                    let Ok(more) = shared.socket.try_recv_from(&mut buffer) else {
+                driver.handle_datagram(&buffer, received.ok());
+                for _ in 0..MAX_PACKETS_PER_POLL {
+                    let Ok(more) = driver.socket.try_recv_from(&mut buffer) else {
                         break;
                     };
-                    shared.take(&buffer, Some(more));
+                    driver.handle_datagram(&buffer, Some(more));
                 }
             }
             () = tokio::time::sleep_until(deadline) => {}
         }
-        shared.step(|engine, now| engine.poll(now));
+        driver.step(|engine, now| engine.poll(now));
     }
 }
 
-fn ms(time: Duration) -> u64 {
+fn to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

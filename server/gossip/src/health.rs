@@ -2,30 +2,30 @@
 /// hears no answers, not even that others had none, doubts itself first and
 /// takes more time before it accuses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Health(u8);
+pub(crate) struct LocalHealth(u8);
 
 /// As in the paper.
-const WORST: u8 = 8;
+const MAX_SCORE: u8 = 8;
 /// Suspicions are stretched less than probes: they end by confirmations of
 /// others, who are healthy.
-const WORST_SUSPICION: u8 = 2;
+const MAX_SUSPICION_SCORE: u8 = 2;
 
-impl Health {
-    pub(crate) fn better(&mut self) {
+impl LocalHealth {
+    pub(crate) fn improve(&mut self) {
         self.0 = self.0.saturating_sub(1);
     }
 
-    pub(crate) fn worse(&mut self) {
-        self.0 = (self.0 + 1).min(WORST);
+    pub(crate) fn degrade(&mut self) {
+        self.0 = (self.0 + 1).min(MAX_SCORE);
     }
 
     /// A probe's period or time-out.
-    pub(crate) fn stretch(self, ms: u64) -> u64 {
+    pub(crate) fn scale(self, ms: u64) -> u64 {
         ms.saturating_mul(u64::from(self.0) + 1)
     }
 
-    pub(crate) fn stretch_suspicion(self, ms: u64) -> u64 {
-        ms.saturating_mul(u64::from(self.0.min(WORST_SUSPICION)) + 1)
+    pub(crate) fn scale_suspicion(self, ms: u64) -> u64 {
+        ms.saturating_mul(u64::from(self.0.min(MAX_SUSPICION_SCORE)) + 1)
     }
 
     pub(crate) fn score(self) -> u8 {
@@ -39,15 +39,15 @@ mod tests {
 
     #[test]
     fn health_moves_by_one_within_its_bounds() {
-        let mut health = Health::default();
-        health.better();
-        assert_eq!(health.stretch(100), 100);
+        let mut health = LocalHealth::default();
+        health.improve();
+        assert_eq!(health.scale(100), 100);
         for _ in 0..20 {
-            health.worse();
+            health.degrade();
         }
-        assert_eq!((health.stretch(100), health.score()), (900, 8));
-        assert_eq!(health.stretch_suspicion(100), 300);
-        health.better();
-        assert_eq!(health.stretch(100), 800);
+        assert_eq!((health.scale(100), health.score()), (900, 8));
+        assert_eq!(health.scale_suspicion(100), 300);
+        health.improve();
+        assert_eq!(health.scale(100), 800);
     }
 }

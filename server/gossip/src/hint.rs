@@ -8,7 +8,7 @@ pub const MAX_HINT_BYTES: usize = 512;
 
 /// What members tell each other about the managers. A hint, never a proof.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hint {
+pub struct ClusterHint {
     /// The leader of the highest term heard of.
     pub leader: Option<LeaderHint>,
     /// `host:port` of the managers' node service (7000/tcp), at most
@@ -31,21 +31,21 @@ pub struct LeaderHint {
 
 /// A hint with what orders two of the same term.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OrderedHint {
-    pub(crate) hint: Hint,
+pub(crate) struct VersionedHint {
+    pub(crate) hint: ClusterHint,
     /// Counts the changes that a leader made within its term.
     revision: u64,
 }
 
-impl OrderedHint {
-    fn order(&self) -> (Option<u64>, u64) {
+impl VersionedHint {
+    fn precedence(&self) -> (Option<u64>, u64) {
         (self.hint.leader.as_ref().map(|l| l.term), self.revision)
     }
 
     /// Keeps the newer of each part; true when something was newer.
-    pub(crate) fn merge(&mut self, other: &OrderedHint) -> bool {
+    pub(crate) fn merge(&mut self, other: &VersionedHint) -> bool {
         let mut changed = false;
-        if other.order() > self.order() {
+        if other.precedence() > self.precedence() {
             self.hint.leader = other.hint.leader.clone();
             self.hint.managers = other.hint.managers.clone();
             self.hint.managers.truncate(MAX_MANAGERS);
@@ -61,9 +61,9 @@ impl OrderedHint {
 
     /// What a local `set` makes of this: a lower term changes nothing, the same
     /// term counts as the leader's next change.
-    pub(crate) fn set(&mut self, mut hint: Hint) -> bool {
+    pub(crate) fn set(&mut self, mut hint: ClusterHint) -> bool {
         hint.managers.truncate(MAX_MANAGERS);
-        let term = |h: &Hint| h.leader.as_ref().map(|l| l.term);
+        let term = |h: &ClusterHint| h.leader.as_ref().map(|l| l.term);
         let same_term = term(&hint) == term(&self.hint);
         let differs = hint.leader != self.hint.leader || hint.managers != self.hint.managers;
         let revision = match (same_term, differs) {
@@ -71,7 +71,7 @@ impl OrderedHint {
             (true, false) => self.revision,
             (false, _) => 0,
         };
-        let mut next = OrderedHint { hint, revision };
+        let mut next = VersionedHint { hint, revision };
         while next.encode().len() > MAX_HINT_BYTES && next.hint.managers.pop().is_some() {}
         if next.encode().len() > MAX_HINT_BYTES {
             tracing::warn!("the leader's address is too long to travel in gossip, ignored");
@@ -89,8 +89,8 @@ impl OrderedHint {
 mod tests {
     use super::*;
 
-    fn hint(term: u64, managers: &[&str], generation: (u64, u64)) -> Hint {
-        Hint {
+    fn hint(term: u64, managers: &[&str], generation: (u64, u64)) -> ClusterHint {
+        ClusterHint {
             leader: Some(LeaderHint {
                 id: Uuid::from_u128(u128::from(term)),
                 term,
@@ -103,9 +103,9 @@ mod tests {
 
     #[test]
     fn leader_and_generation_are_each_kept_at_their_newest() {
-        let mut ours = OrderedHint::default();
+        let mut ours = VersionedHint::default();
         assert!(ours.set(hint(5, &["a:7000"], (1, 10))));
-        let mut theirs = OrderedHint::default();
+        let mut theirs = VersionedHint::default();
         theirs.set(hint(6, &["b:7000"], (1, 9)));
         assert!(ours.merge(&theirs));
         assert_eq!(ours.hint, hint(6, &["b:7000"], (1, 10)));
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_leader_can_change_the_managers_within_its_term() {
-        let mut ours = OrderedHint::default();
+        let mut ours = VersionedHint::default();
         ours.set(hint(5, &["a:7000"], (0, 0)));
         let old = ours.clone();
         assert!(ours.set(hint(5, &["a:7000", "b:7000"], (0, 0))));
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_hint_that_is_too_long_loses_managers_not_the_leader() {
-        let mut ours = OrderedHint::default();
+        let mut ours = VersionedHint::default();
         let long = format!("{}:7000", "m".repeat(100));
         let managers: Vec<&str> = std::iter::repeat_n(long.as_str(), 20).collect();
         assert!(ours.set(hint(5, &managers, (0, 1))));

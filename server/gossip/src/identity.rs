@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 /// What a member is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Role {
+pub enum MemberRole {
     /// A member of the Raft group.
     Manager,
     /// A KrakenD node.
@@ -15,19 +15,19 @@ pub enum Role {
 /// One member as it speaks for itself. The id stays over restarts; the bump
 /// does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Identity {
+pub struct MemberIdentity {
     /// The member's stable id.
     pub id: Uuid,
     /// Manager or node.
-    pub role: Role,
+    pub role: MemberRole,
     /// Where its gossip packets go.
     pub addr: SocketAddr,
     /// SWIM's incarnation: Unix milliseconds at start, raised by each
     /// refutation. Higher wins, so a restart outdoes what was said before it.
-    pub bump: u64,
+    pub incarnation: u64,
 }
 
-impl Identity {
+impl MemberIdentity {
     /// Short name of a member in accusations and pings.
     pub(crate) fn tag(id: Uuid) -> u32 {
         let (high, _) = id.as_u64_pair();

@@ -11,12 +11,12 @@ use crate::GossipError;
 /// One gossip key: 32 secret bytes, and whether packets under it are encrypted
 /// beside being authenticated. Never printed, wiped when dropped.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
-pub struct Key {
+pub struct PacketKey {
     bytes: [u8; 32],
     encrypts: bool,
 }
 
-impl Key {
+impl PacketKey {
     /// A key that authenticates.
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self {
@@ -71,13 +71,13 @@ impl Key {
     }
 }
 
-impl From<[u8; 32]> for Key {
+impl From<[u8; 32]> for PacketKey {
     fn from(bytes: [u8; 32]) -> Self {
         Self::new(bytes)
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for PacketKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Key(hidden)")
     }
@@ -89,7 +89,7 @@ impl fmt::Debug for Key {
 /// to the front everywhere, then drop the old one.
 #[derive(Clone)]
 pub struct KeyRing {
-    keys: Vec<([u8; 4], Key)>,
+    keys: Vec<([u8; 4], PacketKey)>,
 }
 
 impl KeyRing {
@@ -97,7 +97,7 @@ impl KeyRing {
     pub const MAX_KEYS: usize = 8;
 
     /// Builds a ring; refuses an empty one and one with more than eight keys.
-    pub fn new(keys: Vec<Key>) -> Result<Self, GossipError> {
+    pub fn new(keys: Vec<PacketKey>) -> Result<Self, GossipError> {
         if keys.is_empty() || keys.len() > Self::MAX_KEYS {
             return Err(GossipError::KeyCount(keys.len()));
         }
@@ -105,15 +105,15 @@ impl KeyRing {
         Ok(Self { keys })
     }
 
-    pub(crate) fn signing(&self) -> ([u8; 4], &Key) {
+    pub(crate) fn signing_key(&self) -> ([u8; 4], &PacketKey) {
         let (id, key) = &self.keys[0];
         (*id, key)
     }
 
-    pub(crate) fn with_id(&self, id: [u8; 4]) -> impl Iterator<Item = &Key> {
+    pub(crate) fn with_id(&self, id: [u8; 4]) -> impl Iterator<Item = &PacketKey> {
         self.keys
             .iter()
-            .filter(move |(known, _)| *known == id)
+            .filter(move |(key_id, _)| *key_id == id)
             .map(|(_, key)| key)
     }
 }
@@ -130,8 +130,8 @@ mod tests {
 
     #[test]
     fn printing_a_ring_shows_no_secret() {
-        let ring = KeyRing::new(vec![Key::new([171; 32])]).unwrap();
-        let key = Key::new([171; 32]);
+        let ring = KeyRing::new(vec![PacketKey::new([171; 32])]).unwrap();
+        let key = PacketKey::new([171; 32]);
         let printed = format!("{ring:?} {key:?}");
         assert!(!printed.contains("171") && !printed.to_lowercase().contains("ab, ab"));
     }

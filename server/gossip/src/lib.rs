@@ -24,55 +24,58 @@
 //! leader or a generation is for.
 #![forbid(unsafe_code)]
 
-mod acquaintances;
+mod address_family;
+mod advertise;
+mod broadcast_queue;
 mod config;
 mod counters;
 mod engine;
 mod error;
-mod family;
 mod gossip;
 mod health;
 mod hint;
+mod hint_query;
 mod identity;
 mod keys;
-mod locate;
 mod member;
 mod message;
-mod outsider;
+mod packet_codec;
+mod peer_cache;
 mod peers;
-mod queue;
 mod record;
 mod replay;
-mod seal;
 mod suspicion;
 mod timers;
 
-pub use acquaintances::to_remember;
-pub use config::Config;
-pub use counters::Counters;
-pub use engine::{Engine, Output, Start};
+pub use address_family::{sole_local_address, wildcard_address};
+pub use advertise::{AdvertiseAddressError, AdvertiseResolver};
+pub use config::GossipConfig;
+pub use counters::GossipCounters;
+pub use engine::{GossipEngine, GossipEngineOptions, GossipOutput};
 pub use error::GossipError;
-pub use family::{every_address, only_address};
-pub use gossip::Gossip;
-pub use hint::{Hint, LeaderHint, MAX_HINT_BYTES, MAX_MANAGERS};
-pub use identity::{Identity, Role};
-pub use keys::{Key, KeyRing};
-pub use locate::{LocateError, Locator};
-pub use member::{Acquaintance, Duplicate, LostMember, Member, MemberEvent, MemberState};
-pub use outsider::ask_from_outside;
+pub use gossip::GossipHandle;
+pub use hint::{ClusterHint, LeaderHint, MAX_HINT_BYTES, MAX_MANAGERS};
+pub use hint_query::query_hint;
+pub use identity::{MemberIdentity, MemberRole};
+pub use keys::{KeyRing, PacketKey};
+pub use member::{
+    DownMember, DuplicateMemberId, GossipMember, MemberDetails, MemberEvent, MemberState,
+};
+pub use packet_codec::MAX_PACKET_BYTES;
+pub use peer_cache::peers_to_cache;
 pub use peers::MAX_MEMBERS;
-pub use seal::MAX_PACKET_BYTES;
 
 /// Whether these bytes are the body of a packet: for the fuzzer, which cannot
 /// make authentic ones. Panics when what was read is not written as it was read.
 #[doc(hidden)]
 #[must_use]
 pub fn decodes(body: &[u8]) -> bool {
-    let Some(read) = message::Body::parse(body) else {
+    let Some(parsed) = message::PacketBody::parse(body) else {
         return false;
     };
-    let mut again = message::Writer::new(&read.message, read.hint.as_ref(), usize::MAX);
-    assert!(read.records.iter().all(|record| again.record(record)));
-    assert_eq!(message::Body::parse(&again.finish()), Some(read));
+    let mut writer =
+        message::PacketBodyWriter::new(&parsed.message, parsed.hint.as_ref(), usize::MAX);
+    assert!(parsed.records.iter().all(|record| writer.record(record)));
+    assert_eq!(message::PacketBody::parse(&writer.finish()), Some(parsed));
     true
 }

@@ -2,7 +2,7 @@ use std::net::SocketAddr;
 
 use uuid::Uuid;
 
-use crate::identity::Role;
+use crate::identity::MemberRole;
 
 /// What gossip knows of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -28,11 +28,11 @@ impl MemberState {
 
 /// One member of the pool, other than ourselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Member {
+pub struct GossipMember {
     /// Its id.
     pub id: Uuid,
     /// Manager or node.
-    pub role: Role,
+    pub role: MemberRole,
     /// Its gossip address.
     pub addr: SocketAddr,
     /// What is known of it.
@@ -41,11 +41,11 @@ pub struct Member {
 
 /// A member that went down, for those who remember it over a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LostMember {
+pub struct DownMember {
     /// Its id.
     pub id: Uuid,
     /// Manager or node.
-    pub role: Role,
+    pub role: MemberRole,
     /// Its gossip address.
     pub addr: SocketAddr,
     /// Milliseconds since it went down.
@@ -54,7 +54,7 @@ pub struct LostMember {
 
 /// What one member knows of another beyond its state, for people who ask how gossip stands with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Acquaintance {
+pub struct MemberDetails {
     /// See [`Member`].
     pub state: MemberState,
     /// SWIM's incarnation: Unix milliseconds at its start, raised by each refutation.
@@ -64,19 +64,19 @@ pub struct Acquaintance {
 }
 
 /// A member is new, or its state, role or address has changed.
-pub type MemberEvent = Member;
+pub type MemberEvent = GossipMember;
 
 /// Two living processes that use one id, seen by their taking turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Duplicate {
+pub struct DuplicateMemberId {
     /// The id that both use.
     pub id: Uuid,
     /// Manager or node.
-    pub role: Role,
+    pub role: MemberRole,
     /// Where both were heard. Equal when both advertise one address.
     pub addrs: [SocketAddr; 2],
     /// Milliseconds since this was last seen.
-    pub age_ms: u64,
+    pub since_last_seen_ms: u64,
     /// Milliseconds since this was first seen.
-    pub known_ms: u64,
+    pub since_first_seen_ms: u64,
 }

@@ -7,13 +7,13 @@ use std::collections::HashMap;
 /// could fill the table.
 #[derive(Debug)]
 pub(crate) struct ReplayGuard {
-    windows: HashMap<u64, Window>,
+    windows: HashMap<u64, ReplayWindow>,
     capacity: usize,
     clock: u64,
 }
 
 #[derive(Debug)]
-struct Window {
+struct ReplayWindow {
     highest: u64,
     /// Bit n: `highest - n` was seen.
     seen: u64,
@@ -42,7 +42,7 @@ impl ReplayGuard {
         if self.windows.len() >= self.capacity {
             self.drop_oldest();
         }
-        let window = Window {
+        let window = ReplayWindow {
             highest: counter,
             seen: 1,
             last_used: clock,
@@ -60,7 +60,7 @@ impl ReplayGuard {
     }
 }
 
-impl Window {
+impl ReplayWindow {
     fn accept(&mut self, counter: u64) -> bool {
         if counter > self.highest {
             let shift = counter - self.highest;

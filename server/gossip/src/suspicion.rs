@@ -1,64 +1,64 @@
-use crate::config::Config;
+use crate::config::GossipConfig;
 
 /// Accusers that are told apart; further ones change nothing.
 const MAX_ACCUSERS: usize = 8;
 
 /// A suspicion of one life of a member, as Lifeguard times it.
 #[derive(Debug, Clone)]
-pub(crate) struct Suspicion {
-    pub(crate) bump: u64,
+pub(crate) struct MemberSuspicion {
+    pub(crate) incarnation: u64,
     /// Tags of the members that had no answer.
     accusers: Vec<u32>,
     /// When we ourselves had no answer (protocol time). Only then may we
     /// declare: what others say is enough to ask, not to judge.
     pub(crate) own_since: Option<u64>,
     /// Somebody says that it is down: our own failed probe settles it.
-    pub(crate) condemned: bool,
+    pub(crate) reported_down: bool,
 }
 
-impl Suspicion {
-    pub(crate) fn new(bump: u64) -> Self {
+impl MemberSuspicion {
+    pub(crate) fn new(incarnation: u64) -> Self {
         Self {
-            bump,
+            incarnation,
             accusers: Vec::new(),
             own_since: None,
-            condemned: false,
+            reported_down: false,
         }
     }
 
     /// True when this accuser is new.
-    pub(crate) fn accused_by(&mut self, tag: u32) -> bool {
-        let new = !self.accusers.contains(&tag) && self.accusers.len() < MAX_ACCUSERS;
-        if new {
+    pub(crate) fn add_accuser(&mut self, tag: u32) -> bool {
+        let is_new = !self.accusers.contains(&tag) && self.accusers.len() < MAX_ACCUSERS;
+        if is_new {
             self.accusers.push(tag);
         }
-        new
+        is_new
     }
 
-    pub(crate) fn accusers(&self) -> usize {
+    pub(crate) fn accuser_count(&self) -> usize {
         self.accusers.len()
     }
 
     /// How long we wait for a refutation; `others` could confirm beside us.
-    pub(crate) fn timeout_ms(&self, config: &Config, others: usize) -> u64 {
-        let wanted = config.confirmations.min(others);
+    pub(crate) fn timeout_ms(&self, config: &GossipConfig, others: usize) -> u64 {
+        let required = config.confirmations.min(others);
         let confirmed = self.accusers.len().saturating_sub(1);
         timeout_ms(
             config.suspect_min_ms,
             config.suspect_max_ms,
             confirmed,
-            wanted,
+            required,
         )
     }
 }
 
 /// `max - (max - min)·log(c + 1)/log(k + 1)`, section III-B of the paper. With
 /// nobody who could confirm it is the maximum.
-fn timeout_ms(min: u64, max: u64, confirmed: usize, wanted: usize) -> u64 {
-    if wanted == 0 {
+fn timeout_ms(min: u64, max: u64, confirmed: usize, required: usize) -> u64 {
+    if required == 0 {
         return max;
     }
-    let share = ((confirmed + 1) as f64).ln() / ((wanted + 1) as f64).ln();
+    let share = ((confirmed + 1) as f64).ln() / ((required + 1) as f64).ln();
     let span = max.saturating_sub(min) as f64;
     max - (span * share.min(1.0)) as u64
 }
@@ -81,10 +81,10 @@ mod tests {
 
     #[test]
     fn an_accuser_counts_once() {
-        let mut suspicion = Suspicion::new(1);
-        assert!(suspicion.accused_by(7));
-        assert!(!suspicion.accused_by(7));
-        assert!(suspicion.accused_by(8));
-        assert_eq!(suspicion.accusers(), 2);
+        let mut suspicion = MemberSuspicion::new(1);
+        assert!(suspicion.add_accuser(7));
+        assert!(!suspicion.add_accuser(7));
+        assert!(suspicion.add_accuser(8));
+        assert_eq!(suspicion.accuser_count(), 2);
     }
 }

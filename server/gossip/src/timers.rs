@@ -4,25 +4,25 @@ use uuid::Uuid;
 
 /// What the engine is to do at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Timer {
+pub(crate) enum GossipTimer {
     /// The next member is probed.
     Probe,
     /// A probe has no answer yet: ask again, and through others.
-    ProbeAgain(u32),
+    ProbeRetry(u32),
     /// A probe's time is over.
-    ProbeEnd(u32),
+    ProbeTimeout(u32),
     /// What others say of a member that does not answer has come, or not.
-    DoubtEnd(u32),
+    PreSuspicionTimeout(u32),
     /// A probe for somebody else is repeated.
-    RelayAgain(u32),
+    RelayRetry(u32),
     /// A probe for somebody else has no answer.
-    RelayEnd(u32),
+    RelayTimeout(u32),
     /// A suspicion of the life `bump` may be due.
-    Suspicion { id: Uuid, bump: u64 },
+    Suspicion { id: Uuid, incarnation: u64 },
     /// Tell a suspect again.
-    Accuse { id: Uuid, bump: u64 },
+    Accuse { id: Uuid, incarnation: u64 },
     /// Find out by ourselves whether a member is down, as somebody says.
-    Verify { id: Uuid, bump: u64 },
+    Verify { id: Uuid, incarnation: u64 },
     /// Push news.
     Gossip,
     /// Contact seeds and members that are down.
@@ -32,7 +32,7 @@ pub(crate) enum Timer {
     /// The next round of leaving.
     Leave,
     /// Raise our incarnation above another process of our id.
-    Outbid,
+    SupersedeDuplicate,
     /// Forget members that are down for long.
     Sweep,
 }
@@ -44,35 +44,35 @@ pub(crate) enum Timer {
 /// So a gap longer than `pause_ms` between two looks at the clock does not
 /// count: all deadlines move behind it.
 #[derive(Debug)]
-pub(crate) struct Timers {
-    queue: BTreeMap<(u64, u64), Timer>,
+pub(crate) struct TimerQueue {
+    queue: BTreeMap<(u64, u64), GossipTimer>,
     sequence: u64,
-    pause_ms: u64,
+    pause_threshold_ms: u64,
     last_seen_ms: u64,
     skipped_ms: u64,
 }
 
-impl Timers {
-    pub(crate) fn new(pause_ms: u64, now_ms: u64) -> Self {
+impl TimerQueue {
+    pub(crate) fn new(pause_threshold_ms: u64, now_ms: u64) -> Self {
         Self {
             queue: BTreeMap::new(),
             sequence: 0,
-            pause_ms,
+            pause_threshold_ms,
             last_seen_ms: now_ms,
             skipped_ms: 0,
         }
     }
 
     /// Looks at the monotonic time; true when this process had stood still.
-    pub(crate) fn observe(&mut self, now_ms: u64) -> bool {
+    pub(crate) fn advance(&mut self, now_ms: u64) -> bool {
         let gap = now_ms.saturating_sub(self.last_seen_ms);
-        let stood_still = gap > self.pause_ms;
-        if stood_still {
+        let was_paused = gap > self.pause_threshold_ms;
+        if was_paused {
             tracing::warn!(gap_ms = gap, "this process stood still, gossip timers wait");
             self.skipped_ms += gap;
         }
         self.last_seen_ms = self.last_seen_ms.max(now_ms);
-        stood_still
+        was_paused
     }
 
     /// Protocol time at the last look.
@@ -85,13 +85,13 @@ impl Timers {
         protocol_ms.saturating_add(self.skipped_ms)
     }
 
-    pub(crate) fn schedule(&mut self, timer: Timer, after_ms: u64) {
+    pub(crate) fn schedule(&mut self, timer: GossipTimer, after_ms: u64) {
         let at = self.now().saturating_add(after_ms);
         self.sequence += 1;
         self.queue.insert((at, self.sequence), timer);
     }
 
-    pub(crate) fn pop_due(&mut self) -> Option<Timer> {
+    pub(crate) fn pop_due(&mut self) -> Option<GossipTimer> {
         let now = self.now();
         let first = self.queue.first_entry()?;
         let due = first.key().0 <= now;
@@ -99,7 +99,7 @@ impl Timers {
     }
 
     /// Protocol time of the earliest timer.
-    pub(crate) fn next(&self) -> Option<u64> {
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
         self.queue.first_key_value().map(|((at, _), _)| *at)
     }
 }
@@ -110,25 +110,25 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_process_does_not_make_timers_due() {
-        let mut timers = Timers::new(1_000, 0);
-        timers.schedule(Timer::Gossip, 500);
-        assert!(timers.observe(60_000));
+        let mut timers = TimerQueue::new(1_000, 0);
+        timers.schedule(GossipTimer::Gossip, 500);
+        assert!(timers.advance(60_000));
         assert_eq!(timers.now(), 0);
         assert!(timers.pop_due().is_none());
-        assert!(!timers.observe(60_499));
+        assert!(!timers.advance(60_499));
         assert!(timers.pop_due().is_none());
-        timers.observe(60_500);
+        timers.advance(60_500);
         assert!(timers.pop_due().is_some());
         assert!(timers.pop_due().is_none());
     }
 
     #[test]
     fn timers_of_one_instant_fire_in_the_order_of_their_scheduling() {
-        let mut timers = Timers::new(1_000, 0);
-        timers.schedule(Timer::ProbeEnd(1), 10);
-        timers.schedule(Timer::ProbeEnd(2), 10);
-        timers.observe(10);
-        assert_eq!(timers.pop_due(), Some(Timer::ProbeEnd(1)));
-        assert_eq!(timers.pop_due(), Some(Timer::ProbeEnd(2)));
+        let mut timers = TimerQueue::new(1_000, 0);
+        timers.schedule(GossipTimer::ProbeTimeout(1), 10);
+        timers.schedule(GossipTimer::ProbeTimeout(2), 10);
+        timers.advance(10);
+        assert_eq!(timers.pop_due(), Some(GossipTimer::ProbeTimeout(1)));
+        assert_eq!(timers.pop_due(), Some(GossipTimer::ProbeTimeout(2)));
     }
 }

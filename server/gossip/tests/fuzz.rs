@@ -46,21 +46,21 @@ fn corpus() -> Vec<(String, Vec<u8>)> {
 }
 
 /// One change. `other` is another input, of which a part may be taken over.
-fn change(bytes: &mut Vec<u8>, other: &[u8], rng: &mut StdRng) {
-    let at = rng.random_range(0..=bytes.len());
-    let to = rng.random_range(at..=bytes.len());
+fn mutate(bytes: &mut Vec<u8>, other: &[u8], rng: &mut StdRng) {
+    let index = rng.random_range(0..=bytes.len());
+    let end = rng.random_range(index..=bytes.len());
     match rng.random_range(0..6) {
-        0 => bytes.truncate(at),
-        1 => drop(bytes.drain(at..to)),
-        2 => bytes.extend_from_within(at..to),
+        0 => bytes.truncate(index),
+        1 => drop(bytes.drain(index..end)),
+        2 => bytes.extend_from_within(index..end),
         3 => {
             let from = rng.random_range(0..=other.len());
-            bytes.truncate(at);
+            bytes.truncate(index);
             bytes.extend_from_slice(&other[from..]);
         }
         // Ends of numbers, and the largest and smallest.
-        4 => bytes.insert(at, [0, 1, 0x7f, 0x80, 0xff][rng.random_range(0..5)]),
-        _ if at < bytes.len() => bytes[at] ^= 1 << rng.random_range(0..8),
+        4 => bytes.insert(index, [0, 1, 0x7f, 0x80, 0xff][rng.random_range(0..5)]),
+        _ if index < bytes.len() => bytes[index] ^= 1 << rng.random_range(0..8),
         _ => bytes.push(rng.random()),
     }
     bytes.truncate(MAX_BYTES);
@@ -81,28 +81,31 @@ fn the_fuzz_target_withstands_its_corpus_with_changes() {
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
     let mut inputs: Vec<Vec<u8>> = corpus().into_iter().map(|(_, body)| body).collect();
-    let given = inputs.len();
+    let corpus_len = inputs.len();
     // For a night.
     let rounds = std::env::var("KRAKEND_GOSSIP_FUZZ_ROUNDS");
     let rounds = rounds.ok().and_then(|it| it.parse().ok());
-    let mut read = 0;
+    let mut decoded = 0;
     for _ in 0..rounds.unwrap_or(2_000_000) {
         let mut bytes = inputs[rng.random_range(0..inputs.len())].clone();
         for _ in 0..rng.random_range(1..4) {
             let other = rng.random_range(0..inputs.len());
-            change(&mut bytes, &inputs[other], &mut rng);
+            mutate(&mut bytes, &inputs[other], &mut rng);
         }
         decode::run(&bytes);
         if krakend_gossip::decodes(&bytes) {
-            read += 1;
+            decoded += 1;
             match inputs.len() < MAX_INPUTS {
                 true => inputs.push(bytes),
                 false => {
-                    let at = rng.random_range(given..MAX_INPUTS);
-                    inputs[at] = bytes;
+                    let index = rng.random_range(corpus_len..MAX_INPUTS);
+                    inputs[index] = bytes;
                 }
             }
         }
     }
-    assert!(read > 1_000, "only {read} were read: nothing was tested");
+    assert!(
+        decoded > 1_000,
+        "only {decoded} were read: nothing was tested"
+    );
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use krakend_gossip::{Locator, only_address};
+use krakend_gossip::{AdvertiseResolver, sole_local_address};
 use tokio::net::lookup_host;
 
 use crate::settings::Settings;
@@ -42,11 +42,13 @@ pub(crate) async fn settle(settings: &mut Settings) {
 async fn own_address(settings: &Settings) -> Option<String> {
     let listen: SocketAddr = settings.listen_nodes.parse().ok()?;
     let others = resolve_all(&settings.peers);
-    let found = Locator::new(listen, None).find(None, others).await;
+    let found = AdvertiseResolver::new(listen, None)
+        .find(None, others)
+        .await;
     let found = found.map(|it| it.ip()).ok().filter(|ip| !ip.is_loopback());
     // Without a way to anybody it is certain only where there is no choice.
     let every = listen.ip().is_unspecified();
-    let only = || only_address().filter(|ip| every && (ip.is_ipv4() || listen.is_ipv6()));
+    let only = || sole_local_address().filter(|ip| every && (ip.is_ipv4() || listen.is_ipv6()));
     match found.or_else(only)? {
         IpAddr::V4(ip) => Some(ip.to_string()),
         IpAddr::V6(ip) => Some(format!("[{ip}]")),

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use krakend_api as api;
 use krakend_domain::{ClusterState, NodeId, plural};
-use krakend_gossip::Gossip;
+use krakend_gossip::GossipHandle;
 use krakend_proto::node::{Acknowledgement, Hello};
 use krakend_raft::GroupHandle;
 
@@ -69,7 +69,7 @@ pub fn compare(
 /// An alarm while gossip or a node speaks of newer orders than this group has given.
 pub fn alarm(
     group: &GroupHandle,
-    gossip: &Gossip,
+    gossip: &GossipHandle,
     newest_obeyed: &NewestObeyed,
     state: &ClusterState,
 ) -> Option<api::Alarm> {

@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use krakend_gossip::{Config, Gossip, LocateError, Locator, Role};
+use krakend_gossip::{
+    AdvertiseAddressError, AdvertiseResolver, GossipConfig, GossipHandle, MemberRole,
+};
 use krakend_raft::GroupHandle;
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
@@ -26,13 +28,13 @@ pub(crate) async fn start(
     trust: &Trust,
     group: &GroupHandle,
     socket: UdpSocket,
-) -> anyhow::Result<(Gossip, Locator)> {
+) -> anyhow::Result<(GossipHandle, AdvertiseResolver)> {
     let listen = socket.local_addr()?;
     let name = settings.advertised(&settings.listen_nodes);
-    let locator = Locator::new(listen, Some(name));
+    let locator = AdvertiseResolver::new(listen, Some(name));
     let others = || others(settings, group);
     let address = match locator.find(None, others()).await {
-        Err(LocateError::Unresolved { error, .. }) => {
+        Err(AdvertiseAddressError::Unresolved { error, .. }) => {
             let own = locator.without_name().find(None, others()).await;
             let own = own.unwrap_or_else(|_| loopback(listen));
             tracing::warn!(
@@ -41,7 +43,7 @@ pub(crate) async fn start(
             );
             own
         }
-        Err(LocateError::Nowhere(_)) => {
+        Err(AdvertiseAddressError::NoRoute(_)) => {
             tracing::warn!(
                 "`advertise: {}` is local to this machine, which has no routable address: nodes on other machines cannot gossip with this manager until it has one",
                 settings.advertise
@@ -53,7 +55,15 @@ pub(crate) async fn start(
     tracing::info!("gossip runs as {address}");
     let keys = trust::gossip_ring(&trust.ring(), group.stale().state.keyring())?;
     let id = group.identity().manager_id;
-    let gossip = Gossip::start(socket, address, id, Role::Manager, keys, Config::lan()).await?;
+    let gossip = GossipHandle::start(
+        socket,
+        address,
+        id,
+        MemberRole::Manager,
+        keys,
+        GossipConfig::lan(),
+    )
+    .await?;
     Ok((gossip, locator))
 }
 
@@ -68,8 +78,8 @@ fn loopback(listen: SocketAddr) -> SocketAddr {
 pub(crate) async fn keep_address(
     settings: Arc<Settings>,
     group: GroupHandle,
-    gossip: Gossip,
-    locator: Locator,
+    gossip: GossipHandle,
+    locator: AdvertiseResolver,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let renew = async {
@@ -77,8 +87,8 @@ pub(crate) async fn keep_address(
             tokio::time::sleep(RENEW_EVERY).await;
             let others = others(&settings, &group);
             match is_lost(&settings, &gossip).await {
-                true => locator.without_name().renew(&gossip, others).await,
-                false => locator.renew(&gossip, others).await,
+                true => locator.without_name().refresh(&gossip, others).await,
+                false => locator.refresh(&gossip, others).await,
             }
         }
     };
@@ -90,7 +100,7 @@ pub(crate) async fn keep_address(
 }
 
 /// Others are told loopback, and the name that would lead them here is not resolved.
-async fn is_lost(settings: &Settings, gossip: &Gossip) -> bool {
+async fn is_lost(settings: &Settings, gossip: &GossipHandle) -> bool {
     let name = settings.advertised(&settings.listen_nodes);
     gossip.identity().addr.ip().is_loopback() && resolve(&name).await.is_err()
 }

@@ -334,7 +334,7 @@ fn check_group(expect: usize, peers: &[String], join: &[String]) -> Result<(), S
 
 /// As `host:port` begins.
 fn every_address() -> String {
-    match krakend_gossip::every_address() {
+    match krakend_gossip::wildcard_address() {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),
     }

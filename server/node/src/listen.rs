@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use krakend_gateway::{as_krakend_reads, dual_stack};
-use krakend_gossip::every_address;
+use krakend_gossip::wildcard_address;
 use serde_json::Value;
 
 const DEFAULT_PORT: u16 = 8080;
@@ -20,7 +20,7 @@ pub fn address_of(document: Option<&[u8]>) -> SocketAddr {
         .as_str()
         .and_then(|ip| ip.parse().ok());
     let port = port.filter(|port| *port > 0).unwrap_or(DEFAULT_PORT);
-    dual_stack(SocketAddr::new(ip.unwrap_or_else(every_address), port))
+    dual_stack(SocketAddr::new(ip.unwrap_or_else(wildcard_address), port))
 }
 
 #[cfg(test)]
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn the_document_names_the_address_and_8080_stands_in() {
-        let every = |port| dual_stack(SocketAddr::new(every_address(), port));
+        let every = |port| dual_stack(SocketAddr::new(wildcard_address(), port));
         let table: [(Option<&[u8]>, SocketAddr); 6] = [
             (None, every(8080)),
             (Some(b"no json"), every(8080)),

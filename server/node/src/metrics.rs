@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use krakend_domain::MergedSeries;
-use krakend_gossip::{MemberState, Role};
+use krakend_gossip::{MemberRole, MemberState};
 use serde_json::Value;
 
 use crate::runtime::RuntimeKind;
@@ -241,7 +241,7 @@ fn processes(page: &mut Page, board: &StatusBoard) {
 fn members(page: &mut Page, board: &StatusBoard) {
     let pool = board.pool();
     let mut series = Vec::new();
-    for (role, role_name) in [(Role::Manager, "manager"), (Role::Node, "node")] {
+    for (role, role_name) in [(MemberRole::Manager, "manager"), (MemberRole::Node, "node")] {
         for (state, name) in [
             (MemberState::Alive, "alive"),
             (MemberState::Suspect, "suspect"),

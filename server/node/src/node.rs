@@ -251,7 +251,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     // Whether or not a leader has heard it: members need not find out by themselves, and without a leader this is
     // how the next one hears of it.
     let told = match board.gossip() {
-        Some(gossip) if for_good => gossip.leave_for_good(GOSSIP_LEAVE_WITHIN).await,
+        Some(gossip) if for_good => gossip.leave_permanently(GOSSIP_LEAVE_WITHIN).await,
         Some(gossip) => gossip.leave(GOSSIP_LEAVE_WITHIN).await,
         None => false,
     };

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use krakend_gossip::{Gossip, Member, MemberState, Role};
+use krakend_gossip::{GossipHandle, GossipMember, MemberRole, MemberState};
 use serde_json::{Value, json};
 
 use crate::applier::Applier;
@@ -28,7 +28,7 @@ pub enum Connection {
 pub struct Status {
     pub connection: Connection,
     pub node: Option<(krakend_domain::NodeId, String)>,
-    pub gossip: Option<Gossip>,
+    pub gossip: Option<GossipHandle>,
     pub trouble: Option<String>,
 }
 
@@ -237,12 +237,12 @@ impl StatusBoard {
     }
 
     /// Its place in the pool, while it has one.
-    pub fn gossip(&self) -> Option<Gossip> {
+    pub fn gossip(&self) -> Option<GossipHandle> {
         self.lock().gossip.clone()
     }
 
     /// Everybody that gossip knows.
-    pub fn pool(&self) -> Vec<Member> {
+    pub fn pool(&self) -> Vec<GossipMember> {
         let gossip = self.gossip();
         gossip.map(|gossip| gossip.members()).unwrap_or_default()
     }
@@ -260,8 +260,8 @@ impl StatusBoard {
                 MemberState::Withdrawn => "withdrawn",
             };
             let role = match member.role {
-                Role::Manager => "manager",
-                Role::Node => "node",
+                MemberRole::Manager => "manager",
+                MemberRole::Node => "node",
             };
             json!({"id": member.id, "role": role, "address": member.addr, "state": state})
         });

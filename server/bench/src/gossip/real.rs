@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use krakend_gossip::{Config, Gossip, Key, KeyRing, MemberState, Role};
+use krakend_gossip::{GossipConfig, GossipHandle, KeyRing, MemberRole, MemberState, PacketKey};
 use serde::Deserialize;
 use tokio::net::UdpSocket;
 use tokio::process::Command;
@@ -30,11 +30,19 @@ fn id(index: usize) -> Uuid {
     Uuid::from_u128(index as u128 + 1)
 }
 
-async fn start(index: usize) -> Result<(Gossip, SocketAddr)> {
+async fn start(index: usize) -> Result<(GossipHandle, SocketAddr)> {
     let socket = UdpSocket::bind("127.0.0.1:0").await?;
     let addr = socket.local_addr()?;
-    let keys = KeyRing::new(vec![Key::new([1; 32])])?;
-    let gossip = Gossip::start(socket, addr, id(index), Role::Node, keys, Config::lan()).await?;
+    let keys = KeyRing::new(vec![PacketKey::new([1; 32])])?;
+    let gossip = GossipHandle::start(
+        socket,
+        addr,
+        id(index),
+        MemberRole::Node,
+        keys,
+        GossipConfig::lan(),
+    )
+    .await?;
     Ok((gossip, addr))
 }
 
@@ -49,7 +57,7 @@ pub async fn ours(members: usize, deaths: usize) -> Result<Pool> {
         }
         pool.push((gossip, addr));
     }
-    let alive = |gossip: &Gossip| {
+    let alive = |gossip: &GossipHandle| {
         let members = gossip.members();
         members.iter().filter(|it| it.state.is_active()).count()
     };
@@ -58,7 +66,7 @@ pub async fn ours(members: usize, deaths: usize) -> Result<Pool> {
     })
     .await?;
     tokio::time::sleep(SETTLE).await;
-    let sent = |pool: &[(Gossip, SocketAddr)]| -> u64 {
+    let sent = |pool: &[(GossipHandle, SocketAddr)]| -> u64 {
         pool.iter().map(|(it, _)| it.counters().bytes_out).sum()
     };
     let before = sent(&pool);
@@ -69,7 +77,7 @@ pub async fn ours(members: usize, deaths: usize) -> Result<Pool> {
         let dead = id(pool.len() - 1);
         drop(pool.pop());
         let begin = Instant::now();
-        let knows = |gossip: &Gossip| {
+        let knows = |gossip: &GossipHandle| {
             let members = gossip.members();
             let it = members.iter().find(|it| it.id == dead);
             it.is_some_and(|it| it.state == MemberState::Down)

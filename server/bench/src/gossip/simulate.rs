@@ -1,6 +1,6 @@
 //! One pool in virtual time: first quiet, for traffic and false downs, then with deaths.
 
-use krakend_gossip::Config;
+use krakend_gossip::GossipConfig;
 use serde_json::{Value, json};
 
 use super::rounded;
@@ -112,7 +112,7 @@ struct Death {
 
 fn death(world: &mut World) -> Death {
     // Members probe in step: at any moment of a round.
-    let moment_ms = world.random_ms(Config::lan().probe_period_ms);
+    let moment_ms = world.random_ms(GossipConfig::lan().probe_period_ms);
     world.run(moment_ms);
     let dead = world.random_member();
     world.kill(dead);

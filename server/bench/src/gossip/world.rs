@@ -5,7 +5,8 @@ use std::collections::BinaryHeap;
 use std::net::SocketAddr;
 
 use krakend_gossip::{
-    Config, Engine, Identity, Key, KeyRing, MemberEvent, MemberState, Role, Start,
+    GossipConfig, GossipEngine, GossipEngineOptions, KeyRing, MemberEvent, MemberIdentity,
+    MemberRole, MemberState, PacketKey,
 };
 use rand010::rngs::StdRng;
 use rand010::{RngExt, SeedableRng};
@@ -15,7 +16,7 @@ type At = Reverse<(u64, u64, usize)>;
 
 pub struct World {
     pub now: u64,
-    pub engines: Vec<Option<Engine>>,
+    pub engines: Vec<Option<GossipEngine>>,
     /// Who declared whom down and when: (time, observer, member).
     pub downs: Vec<(u64, usize, usize)>,
     pub packets: u64,
@@ -42,12 +43,16 @@ fn index_of(addr: SocketAddr) -> usize {
     }
 }
 
-fn identity(index: usize, bump: u64) -> Identity {
-    Identity {
+fn identity(index: usize, bump: u64) -> MemberIdentity {
+    MemberIdentity {
         id: uuid::Uuid::from_u128(index as u128 + 1),
-        role: if index < 3 { Role::Manager } else { Role::Node },
+        role: if index < 3 {
+            MemberRole::Manager
+        } else {
+            MemberRole::Node
+        },
         addr: addr_of(index),
-        bump,
+        incarnation: bump,
     }
 }
 
@@ -69,12 +74,12 @@ impl World {
             sequence: 0,
             rng: StdRng::seed_from_u64(seed),
         };
-        let all: Vec<(Identity, u64)> = (0..members)
+        let all: Vec<(MemberIdentity, u64)> = (0..members)
             .map(|index| (identity(index, 1_000_000), world.rng.random()))
             .collect();
         for (member, instance) in &all {
             let mut engine = world.engine(*member, *instance);
-            engine.assume(&all);
+            engine.assume_alive(&all);
             world.engines.push(Some(engine));
         }
         for index in 0..members {
@@ -83,17 +88,17 @@ impl World {
         world
     }
 
-    fn engine(&mut self, identity: Identity, instance: u64) -> Engine {
-        let keys = KeyRing::new(vec![Key::new([1; 32])]).expect("one key is a ring");
-        let start = Start {
+    fn engine(&mut self, identity: MemberIdentity, instance: u64) -> GossipEngine {
+        let keys = KeyRing::new(vec![PacketKey::new([1; 32])]).expect("one key is a ring");
+        let start = GossipEngineOptions {
             identity,
             keys,
-            config: Config::lan(),
+            config: GossipConfig::lan(),
             seed: self.rng.random(),
             instance,
             now_ms: self.now,
         };
-        Engine::new(start).expect("the default settings fit")
+        GossipEngine::new(start).expect("the default settings fit")
     }
 
     pub fn random_member(&mut self) -> usize {
@@ -157,7 +162,7 @@ impl World {
         true
     }
 
-    fn act(&mut self, index: usize, act: impl FnOnce(&mut Engine, u64)) {
+    fn act(&mut self, index: usize, act: impl FnOnce(&mut GossipEngine, u64)) {
         let now = self.now;
         let Some(engine) = &mut self.engines[index] else {
             return;

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use krakend_gossip::{Config, Gossip, Key, KeyRing, MemberEvent, MemberState, Role};
+use krakend_gossip::{
+    GossipConfig, GossipHandle, KeyRing, MemberEvent, MemberRole, MemberState, PacketKey,
+};
 use krakend_proto::node as wire;
 use serde::Serialize;
 use tokio::net::UdpSocket;
@@ -32,7 +34,7 @@ pub struct PoolReport {
 #[derive(Clone)]
 pub struct SharedPool {
     managers: Arc<[SocketAddr]>,
-    members: Arc<Mutex<Vec<Gossip>>>,
+    members: Arc<Mutex<Vec<GossipHandle>>>,
     downs: Arc<AtomicU64>,
 }
 
@@ -49,7 +51,7 @@ pub struct Begun {
 pub struct Seat {
     pool: SharedPool,
     id: Uuid,
-    gossip: Option<Gossip>,
+    gossip: Option<GossipHandle>,
 }
 
 impl SharedPool {
@@ -61,14 +63,14 @@ impl SharedPool {
         }
     }
 
-    fn members(&self) -> Vec<Gossip> {
+    fn members(&self) -> Vec<GossipHandle> {
         let members = self.members.lock();
         members.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// How long it took since `began`.
     pub async fn all_known(&self, nodes: usize, began: Instant, limit: Duration) -> Result<f64> {
-        let alive = |gossip: &Gossip| {
+        let alive = |gossip: &GossipHandle| {
             let members = gossip.members();
             members.iter().filter(|it| it.state.is_active()).count()
         };
@@ -148,7 +150,14 @@ impl Seat {
         let keys = keys(ring)?;
         let socket = UdpSocket::bind("127.0.0.1:0").await?;
         let address = socket.local_addr()?;
-        let starting = Gossip::start(socket, address, self.id, Role::Node, keys, Config::lan());
+        let starting = GossipHandle::start(
+            socket,
+            address,
+            self.id,
+            MemberRole::Node,
+            keys,
+            GossipConfig::lan(),
+        );
         let gossip = starting.await?;
         gossip.join(&self.pool.managers);
         tokio::spawn(count_downs(gossip.events(), self.pool.downs.clone()));
@@ -171,8 +180,8 @@ fn keys(ring: &wire::KeyRing) -> Result<KeyRing> {
     let keys = ring.keys.iter().enumerate().map(|(at, bytes)| {
         let bytes: [u8; 32] = bytes.as_ref().try_into().context("a gossip key")?;
         Ok(match ring.encrypting & 1 << at {
-            0 => Key::new(bytes),
-            _ => Key::encrypting(bytes),
+            0 => PacketKey::new(bytes),
+            _ => PacketKey::encrypting(bytes),
         })
     });
     Ok(KeyRing::new(keys.collect::<Result<Vec<_>>>()?)?)

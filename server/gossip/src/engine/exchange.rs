@@ -1,11 +1,11 @@
 use rand::RngExt;
 
-use super::Engine;
-use crate::message::{BUCKETS, Message, Writer};
+use super::GossipEngine;
+use crate::message::{BUCKETS, GossipMessage, PacketBodyWriter};
+use crate::packet_codec::MAX_BODY_BYTES;
 use crate::peers::bucket;
-use crate::record::Record;
-use crate::seal::MAX_BODY_BYTES;
-use crate::timers::Timer;
+use crate::record::MemberRecord;
+use crate::timers::GossipTimer;
 
 /// Packets that one comparison sends at most in each direction.
 const MAX_PACKETS: usize = 8;
@@ -13,84 +13,87 @@ const MAX_PACKETS: usize = 8;
 /// The full state exchange: two members compare digests of all who live, then
 /// send each other what they know in the parts that differ. While nothing
 /// differs it costs one packet.
-impl Engine {
+impl GossipEngine {
     pub(super) fn exchange(&mut self) {
-        let alone = self.peers.active() == 0;
+        let alone = self.peers.active_count() == 0;
         let period = self
             .contacts
-            .comparison(self.config.exchange_period_ms, alone);
+            .next_exchange_period(self.config.exchange_period_ms, alone);
         let period = self.jittered(period);
-        self.timers.schedule(Timer::Exchange, period);
-        self.compare_with_anybody();
+        self.timers.schedule(GossipTimer::Exchange, period);
+        self.compare_with_random_peer();
     }
 
-    fn compare_with_anybody(&mut self) {
-        let active = |record: &Record| record.state().is_active();
+    fn compare_with_random_peer(&mut self) {
+        let active = |record: &MemberRecord| record.state().is_active();
         if self.leaving.is_none()
-            && let Some(with) = self.peers.sample(&mut self.rng, 1, active).pop()
+            && let Some(peer) = self.peers.sample(&mut self.rng, 1, active).pop()
         {
-            self.compare_with(&with);
+            self.compare_with(&peer);
         }
     }
 
-    pub(super) fn compare_with(&mut self, with: &Record) {
-        let message = Message::Compare {
-            from: self.me,
-            whole: self.peers.whole(self.living_me()),
+    pub(super) fn compare_with(&mut self, peer: &MemberRecord) {
+        let message = GossipMessage::Compare {
+            from: self.local,
+            digest: self.peers.digest(self.local_if_active()),
         };
-        let first = self.buddy_news(with);
-        self.send(with.addr, &message, first);
+        let priority = self.buddy_record(peer);
+        self.send(peer.addr, &message, priority);
     }
 
-    pub(super) fn handle_compare(&mut self, from: &Record, whole: u64) {
-        if self.peers.whole(self.living_me()) == whole {
+    pub(super) fn handle_compare(&mut self, from: &MemberRecord, digest: u64) {
+        if self.peers.digest(self.local_if_active()) == digest {
             return;
         }
-        let message = Message::Buckets {
-            from: self.me,
-            parts: self.peers.parts(self.living_me()),
+        let message = GossipMessage::Buckets {
+            from: self.local,
+            digests: self.peers.bucket_digests(self.local_if_active()),
         };
-        let first = self.buddy_news(from);
-        self.send(from.addr, &message, first);
+        let priority = self.buddy_record(from);
+        self.send(from.addr, &message, priority);
     }
 
-    pub(super) fn handle_buckets(&mut self, from: &Record, parts: &[u32]) {
-        let own = self.peers.parts(self.living_me());
-        let differing = (0..BUCKETS).filter(|part| own.get(*part) != parts.get(*part));
-        let mask = differing.fold(0u64, |mask, part| mask | 1 << part);
+    pub(super) fn handle_buckets(&mut self, from: &MemberRecord, digests: &[u32]) {
+        let local_digests = self.peers.bucket_digests(self.local_if_active());
+        let differing =
+            (0..BUCKETS).filter(|index| local_digests.get(*index) != digests.get(*index));
+        let mask = differing.fold(0u64, |mask, index| mask | 1 << index);
         if mask == 0 {
             return;
         }
-        self.tell_known(from, mask);
-        let want = Message::Want {
-            from: self.me,
+        self.send_bucket_records(from, mask);
+        let request = GossipMessage::SyncRequest {
+            from: self.local,
             mask,
         };
-        self.send(from.addr, &want, None);
+        self.send(from.addr, &request, None);
     }
 
     /// Tells what is known in some parts: from a random one on, so that large
     /// differences are told in several comparisons.
-    pub(super) fn tell_known(&mut self, to: &Record, mask: u64) {
+    pub(super) fn send_bucket_records(&mut self, to: &MemberRecord, mask: u64) {
         let start = self.rng.random_range(0..BUCKETS);
-        let turn = |id| (bucket(id) + BUCKETS - start) % BUCKETS;
-        let wanted = |record: &&Record| mask & 1 << bucket(record.id) != 0 && record.id != to.id;
+        let rotated_bucket = |id| (bucket(id) + BUCKETS - start) % BUCKETS;
+        let is_requested =
+            |record: &&MemberRecord| mask & 1 << bucket(record.id) != 0 && record.id != to.id;
         // Who is told of somebody takes it for new: long gone members would be
         // passed round for ever.
         let recent = self.peers.iter().filter(|peer| !self.is_long_gone(peer));
         let all = recent.map(|peer| &peer.record);
-        let mut records: Vec<Record> = all.filter(wanted).copied().collect();
-        records.sort_unstable_by_key(|record| (turn(record.id), record.id));
-        if mask & 1 << bucket(self.me.id) != 0 {
-            records.insert(0, self.me);
+        let mut records: Vec<MemberRecord> = all.filter(is_requested).copied().collect();
+        records.sort_unstable_by_key(|record| (rotated_bucket(record.id), record.id));
+        if mask & 1 << bucket(self.local.id) != 0 {
+            records.insert(0, self.local);
         }
-        let mut rest = records.iter().peekable();
+        let mut remaining = records.iter().peekable();
         for _ in 0..MAX_PACKETS {
-            if rest.peek().is_none() {
+            if remaining.peek().is_none() {
                 return;
             }
-            let mut writer = Writer::new(&Message::Known, None, MAX_BODY_BYTES);
-            while rest.next_if(|record| writer.record(record)).is_some() {}
+            let mut writer =
+                PacketBodyWriter::new(&GossipMessage::SyncRecords, None, MAX_BODY_BYTES);
+            while remaining.next_if(|record| writer.record(record)).is_some() {}
             self.send_body(to.addr, &writer.finish());
         }
     }

@@ -2,65 +2,65 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::Engine;
+use super::GossipEngine;
 use crate::member::MemberState;
-use crate::message::Message;
-use crate::record::{Claim, Record};
-use crate::timers::Timer;
+use crate::message::GossipMessage;
+use crate::record::{MemberRecord, StateClaim};
+use crate::timers::GossipTimer;
 
 /// A leave is told to this many members, each time to others.
-const TOLD_AT_ONCE: usize = 4;
+const LEAVE_FAN_OUT: usize = 4;
 /// Confirmations that are enough.
-const ENOUGH_ACKS: usize = 3;
+const REQUIRED_ACKS: usize = 3;
 /// Pause between two rounds.
-const ROUND_MS: u64 = 60;
+const RESEND_INTERVAL_MS: u64 = 60;
 
 /// What a member that falls silent says of itself.
 #[derive(Debug, Clone, Copy)]
-enum Goodbye {
-    Stops,
-    ForGood,
+enum LeaveKind {
+    Stop,
+    Permanent,
     /// It runs on outside of the pool and will come back.
-    Withdraws,
+    Withdrawal,
 }
 
 /// Our own leave, under way.
 #[derive(Debug)]
-pub(super) struct Leaving {
-    goodbye: Goodbye,
+pub(super) struct LeaveProgress {
+    kind: LeaveKind,
     acks: BTreeSet<Uuid>,
-    wanted: usize,
+    required_acks: usize,
 }
 
-impl Engine {
+impl GossipEngine {
     /// Begins to leave: from now on we answer nobody. Idempotent.
     pub fn begin_leave(&mut self, now_ms: u64) {
-        self.begin_goodbye(now_ms, Goodbye::Stops);
+        self.begin_leave_as(now_ms, LeaveKind::Stop);
     }
 
     /// The same for one that is not to be expected back.
-    pub fn begin_leave_for_good(&mut self, now_ms: u64) {
-        self.begin_goodbye(now_ms, Goodbye::ForGood);
+    pub fn begin_permanent_leave(&mut self, now_ms: u64) {
+        self.begin_leave_as(now_ms, LeaveKind::Permanent);
     }
 
     /// The same for one that runs on outside of the pool and will come back.
     pub fn begin_withdrawal(&mut self, now_ms: u64) {
-        self.begin_goodbye(now_ms, Goodbye::Withdraws);
+        self.begin_leave_as(now_ms, LeaveKind::Withdrawal);
     }
 
-    fn begin_goodbye(&mut self, now_ms: u64, goodbye: Goodbye) {
-        self.observe(now_ms);
+    fn begin_leave_as(&mut self, now_ms: u64, kind: LeaveKind) {
+        self.advance_clock(now_ms);
         if self.leaving.is_some() {
             return;
         }
-        let wanted = match self.peers.active() {
-            0 => self.absent(1).len(),
-            active => active.min(ENOUGH_ACKS),
+        let required_acks = match self.peers.active_count() {
+            0 => self.sample_absent_addresses(1).len(),
+            active => active.min(REQUIRED_ACKS),
         };
-        self.leaving = Some(Leaving {
-            goodbye,
+        self.leaving = Some(LeaveProgress {
+            kind,
             acks: BTreeSet::new(),
-            wanted,
+            required_acks,
         });
         self.continue_leave();
     }
@@ -73,24 +73,24 @@ impl Engine {
     /// Enough members (three, or all when there are fewer) have confirmed. One
     /// is enough where none lives as far as we know.
     pub fn has_left(&self) -> bool {
-        let enough = |leaving: &Leaving| leaving.acks.len() >= leaving.wanted;
+        let enough = |leaving: &LeaveProgress| leaving.acks.len() >= leaving.required_acks;
         self.leaving.as_ref().is_some_and(enough)
     }
 
     /// Whether a member has left, and said that it is not to be expected back.
-    pub fn has_left_for_good(&self, id: Uuid) -> bool {
-        let known = self.peers.get(id);
-        known.is_some_and(|known| known.record.has_left_for_good())
+    pub fn has_left_permanently(&self, id: Uuid) -> bool {
+        let peer = self.peers.get(id);
+        peer.is_some_and(|peer| peer.record.has_left_permanently())
     }
 
     /// Spreads that a member ended on purpose, as somebody who must know. A
     /// member that still lives refutes it.
-    pub fn leave_notice(&mut self, now_ms: u64, id: Uuid) {
-        self.observe(now_ms);
-        if let Some(known) = self.peers.get(id).copied() {
-            let left = known.record.claiming(Claim::Left);
-            if left.order() > known.record.order() {
-                self.conclude(&known, &left);
+    pub fn announce_left(&mut self, now_ms: u64, id: Uuid) {
+        self.advance_clock(now_ms);
+        if let Some(peer) = self.peers.get(id).copied() {
+            let left = peer.record.with_claim(StateClaim::Left);
+            if left.precedence() > peer.record.precedence() {
+                self.mark_inactive(&peer, &left);
             }
         }
     }
@@ -100,50 +100,52 @@ impl Engine {
             return;
         };
         // Members of earlier versions look at nothing but who leaves.
-        let from = match leaving.goodbye {
-            Goodbye::Stops => self.me,
-            Goodbye::ForGood => self.me.leaving_for_good(),
-            Goodbye::Withdraws => self.me.withdrawn(),
+        let from = match leaving.kind {
+            LeaveKind::Stop => self.local,
+            LeaveKind::Permanent => self.local.leaving_permanently(),
+            LeaveKind::Withdrawal => self.local.withdrawn(),
         };
-        self.timers.schedule(Timer::Leave, ROUND_MS);
-        let active = |record: &Record| record.state().is_active();
-        let living = self.peers.sample(&mut self.rng, TOLD_AT_ONCE, active);
-        let told = match living.is_empty() {
+        self.timers.schedule(GossipTimer::Leave, RESEND_INTERVAL_MS);
+        let active = |record: &MemberRecord| record.state().is_active();
+        let active_peers = self.peers.sample(&mut self.rng, LEAVE_FAN_OUT, active);
+        let recipients = match active_peers.is_empty() {
             // Some may be back, and nobody else will tell them.
-            true => self.absent(TOLD_AT_ONCE),
-            false => living.iter().map(|member| member.addr).collect(),
+            true => self.sample_absent_addresses(LEAVE_FAN_OUT),
+            false => active_peers.iter().map(|member| member.addr).collect(),
         };
-        for addr in told {
-            self.send(addr, &Message::Leave { from }, None);
+        for addr in recipients {
+            self.send(addr, &GossipMessage::Leave { from }, None);
         }
     }
 
-    pub(super) fn handle_leave(&mut self, from: &Record) {
-        if from.id == self.me.id {
+    pub(super) fn handle_leave(&mut self, from: &MemberRecord) {
+        if from.id == self.local.id {
             return;
         }
         let left = match from.state() {
             MemberState::Withdrawn => *from,
-            _ => from.claiming(Claim::Left),
+            _ => from.with_claim(StateClaim::Left),
         };
         match self.peers.get(from.id).copied() {
-            Some(known) if left.order() > known.record.order() => self.conclude(&known, &left),
+            Some(peer) if left.precedence() > peer.record.precedence() => {
+                self.mark_inactive(&peer, &left)
+            }
             Some(_) => {}
             None => {
-                self.set(left, 0);
-                self.news.add(left);
+                self.update_peer(left, 0);
+                self.broadcasts.add(left);
             }
         }
-        let ack = Message::LeaveAck {
-            from: self.me.id,
-            bump: from.bump,
+        let ack = GossipMessage::LeaveAck {
+            from: self.local.id,
+            incarnation: from.incarnation,
         };
         self.send(from.addr, &ack, None);
     }
 
-    pub(super) fn handle_leave_ack(&mut self, from: Uuid, bump: u64) {
-        let bump_fits = self.me.bump == bump;
-        if let Some(leaving) = self.leaving.as_mut().filter(|_| bump_fits) {
+    pub(super) fn handle_leave_ack(&mut self, from: Uuid, incarnation: u64) {
+        let is_current = self.local.incarnation == incarnation;
+        if let Some(leaving) = self.leaving.as_mut().filter(|_| is_current) {
             leaving.acks.insert(from);
         }
     }

@@ -1,82 +1,90 @@
-use super::Engine;
+use super::GossipEngine;
 use crate::member::MemberState;
-use crate::record::Record;
-use crate::timers::Timer;
+use crate::record::MemberRecord;
+use crate::timers::GossipTimer;
 
 /// Another process of our id is outbid at most this often.
-const OUTBID_MS: u64 = 1_000;
+const SUPERSEDE_INTERVAL_MS: u64 = 1_000;
 
 /// Our incarnation against what others say of us.
 #[derive(Debug)]
-pub(super) struct Outbidding {
+pub(super) struct RefutationState {
     /// The highest incarnation of our id that anybody has spoken of.
-    highest: u64,
+    highest_incarnation: u64,
     last_ms: Option<u64>,
-    due: bool,
+    is_scheduled: bool,
 }
 
-impl Outbidding {
-    pub(super) fn new(bump: u64) -> Self {
+impl RefutationState {
+    pub(super) fn new(incarnation: u64) -> Self {
         Self {
-            highest: bump,
+            highest_incarnation: incarnation,
             last_ms: None,
-            due: false,
+            is_scheduled: false,
         }
     }
 }
 
-impl Engine {
+impl GossipEngine {
     /// Somebody speaks of our id: refute what is not true.
-    pub(super) fn hear_of_ourselves(&mut self, record: &Record) {
-        if self.leaving.is_some() || record.bump < self.me.bump {
+    pub(super) fn refute_if_needed(&mut self, record: &MemberRecord) {
+        if self.leaving.is_some() || record.incarnation < self.local.incarnation {
             return;
         }
-        let ours = record.instance == self.me.instance;
+        let is_own_instance = record.instance == self.local.instance;
         let alive = record.state() == MemberState::Alive;
-        if ours && alive {
+        if is_own_instance && alive {
             return;
         }
-        self.outbidding.highest = self.outbidding.highest.max(record.bump);
-        if ours {
+        self.refutation.highest_incarnation =
+            self.refutation.highest_incarnation.max(record.incarnation);
+        if is_own_instance {
             self.counters.refuted += 1;
             if record.state() == MemberState::Suspect {
                 // Lifeguard: who is suspected may well be slow.
-                self.health.worse();
+                self.health.degrade();
             }
-            return self.raise();
+            return self.raise_incarnation();
         }
         // A former process of ours with a clock ahead, or a second one now. The
         // second would outbid us in turn, at the speed of the network.
         if alive {
-            self.hear_of_twin(record);
+            self.track_own_duplicate(record);
         }
         let now = self.timers.now();
-        let earliest = self.outbidding.last_ms.map_or(0, |last| last + OUTBID_MS);
+        let earliest = self
+            .refutation
+            .last_ms
+            .map_or(0, |last| last + SUPERSEDE_INTERVAL_MS);
         if earliest <= now {
-            self.outbidding.last_ms = Some(now);
-            self.raise();
-        } else if !self.outbidding.due {
-            self.outbidding.due = true;
-            self.timers.schedule(Timer::Outbid, earliest - now);
+            self.refutation.last_ms = Some(now);
+            self.raise_incarnation();
+        } else if !self.refutation.is_scheduled {
+            self.refutation.is_scheduled = true;
+            self.timers
+                .schedule(GossipTimer::SupersedeDuplicate, earliest - now);
         }
     }
 
-    pub(super) fn outbid(&mut self) {
-        self.outbidding.due = false;
-        self.outbidding.last_ms = Some(self.timers.now());
-        if self.leaving.is_none() && self.outbidding.highest >= self.me.bump {
-            self.raise();
+    pub(super) fn supersede_duplicate(&mut self) {
+        self.refutation.is_scheduled = false;
+        self.refutation.last_ms = Some(self.timers.now());
+        if self.leaving.is_none() && self.refutation.highest_incarnation >= self.local.incarnation {
+            self.raise_incarnation();
         }
     }
 
-    pub(super) fn raise(&mut self) {
-        let highest = self.outbidding.highest.max(self.me.bump);
-        let Some(bump) = highest.checked_add(1) else {
+    pub(super) fn raise_incarnation(&mut self) {
+        let highest_incarnation = self
+            .refutation
+            .highest_incarnation
+            .max(self.local.incarnation);
+        let Some(incarnation) = highest_incarnation.checked_add(1) else {
             tracing::warn!("gossip cannot come back: no higher incarnation is left");
             return;
         };
-        self.outbidding.highest = bump;
-        self.me.bump = bump;
-        self.news.add(self.me);
+        self.refutation.highest_incarnation = incarnation;
+        self.local.incarnation = incarnation;
+        self.broadcasts.add(self.local);
     }
 }

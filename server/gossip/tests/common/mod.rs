@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 
 use krakend_gossip::{
-    Config, Engine, Identity, Key, KeyRing, MAX_PACKET_BYTES, Member, MemberEvent, MemberState,
-    Role, Start,
+    GossipConfig, GossipEngine, GossipEngineOptions, GossipMember, KeyRing, MAX_PACKET_BYTES,
+    MemberEvent, MemberIdentity, MemberRole, MemberState, PacketKey,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
-pub fn ring(bytes: &[u8]) -> KeyRing {
-    KeyRing::new(bytes.iter().map(|b| Key::new([*b; 32])).collect()).unwrap()
+pub fn key_ring(bytes: &[u8]) -> KeyRing {
+    KeyRing::new(bytes.iter().map(|b| PacketKey::new([*b; 32])).collect()).unwrap()
 }
 
 pub fn addr_of(index: usize) -> SocketAddr {
@@ -25,14 +25,14 @@ pub fn id_of(index: usize) -> Uuid {
     Uuid::from_u128(index as u128 + 1)
 }
 
-pub struct Sim {
+pub struct GossipSimulation {
     pub now: u64,
-    pub engines: Vec<Option<Engine>>,
+    pub engines: Vec<Option<GossipEngine>>,
     pub events: Vec<Vec<(u64, MemberEvent)>>,
     pub loss: f64,
     /// Every packet is delivered this many times.
     pub copies: u64,
-    pub cut: HashSet<(usize, usize)>,
+    pub blocked_links: HashSet<(usize, usize)>,
     pub frozen: HashSet<usize>,
     pub packets: u64,
     pub bytes: u64,
@@ -41,15 +41,15 @@ pub struct Sim {
     rng: StdRng,
     seed: u64,
     /// Of members that start from now on.
-    pub config: Config,
+    pub config: GossipConfig,
 }
 
-impl Sim {
+impl GossipSimulation {
     pub fn new(members: usize, seed: u64) -> Self {
-        Self::new_with(members, seed, Config::lan())
+        Self::new_with(members, seed, GossipConfig::lan())
     }
 
-    fn new_with(members: usize, seed: u64, config: Config) -> Self {
+    fn new_with(members: usize, seed: u64, config: GossipConfig) -> Self {
         println!("seed {seed}");
         let mut sim = Self {
             now: 0,
@@ -57,7 +57,7 @@ impl Sim {
             events: Vec::new(),
             loss: 0.0,
             copies: 1,
-            cut: HashSet::new(),
+            blocked_links: HashSet::new(),
             frozen: HashSet::new(),
             packets: 0,
             bytes: 0,
@@ -77,39 +77,43 @@ impl Sim {
 
     /// A pool in which everybody knows everybody.
     pub fn joined(members: usize, seed: u64) -> Self {
-        Self::joined_with(members, seed, Config::lan())
+        Self::joined_with(members, seed, GossipConfig::lan())
     }
 
-    pub fn joined_with(members: usize, seed: u64, config: Config) -> Self {
+    pub fn joined_with(members: usize, seed: u64, config: GossipConfig) -> Self {
         let mut sim = Self::new_with(members, seed, config);
         for index in 1..members {
             sim.join(index, 0);
         }
-        let took = sim.run_until(60_000, Sim::all_see_all);
-        assert!(took.is_some(), "seed {seed}: {}", sim.describe());
+        let elapsed = sim.run_until(60_000, GossipSimulation::all_see_all);
+        assert!(elapsed.is_some(), "seed {seed}: {}", sim.describe());
         sim
     }
 
-    pub fn start(&mut self, index: usize, bump: u64) {
-        self.start_as(index, id_of(index), bump);
+    pub fn start(&mut self, index: usize, incarnation: u64) {
+        self.start_as(index, id_of(index), incarnation);
     }
 
-    pub fn start_as(&mut self, index: usize, id: Uuid, bump: u64) {
-        let role = if index < 3 { Role::Manager } else { Role::Node };
-        let start = Start {
-            identity: Identity {
+    pub fn start_as(&mut self, index: usize, id: Uuid, incarnation: u64) {
+        let role = if index < 3 {
+            MemberRole::Manager
+        } else {
+            MemberRole::Node
+        };
+        let options = GossipEngineOptions {
+            identity: MemberIdentity {
                 id,
                 role,
                 addr: addr_of(index),
-                bump,
+                incarnation,
             },
-            keys: ring(&[1]),
+            keys: key_ring(&[1]),
             config: self.config.clone(),
             seed: self.seed ^ (index as u64) << 32 ^ self.now,
             instance: self.rng.random(),
             now_ms: self.now,
         };
-        self.engines[index] = Some(Engine::new(start).unwrap());
+        self.engines[index] = Some(GossipEngine::new(options).unwrap());
         self.events[index].clear();
     }
 
@@ -117,7 +121,7 @@ impl Sim {
         self.engines[index] = None;
     }
 
-    pub fn act(&mut self, index: usize, act: impl FnOnce(&mut Engine, u64)) {
+    pub fn act(&mut self, index: usize, act: impl FnOnce(&mut GossipEngine, u64)) {
         let now = self.now;
         act(self.engines[index].as_mut().unwrap(), now);
         self.drain(index);
@@ -127,11 +131,11 @@ impl Sim {
         self.act(index, |engine, now| engine.join(now, &[addr_of(seed)]));
     }
 
-    pub fn split(&mut self, left: &[usize], right: &[usize]) {
+    pub fn partition(&mut self, left: &[usize], right: &[usize]) {
         for l in left {
             for r in right {
-                self.cut.insert((*l, *r));
-                self.cut.insert((*r, *l));
+                self.blocked_links.insert((*l, *r));
+                self.blocked_links.insert((*r, *l));
             }
         }
     }
@@ -152,7 +156,7 @@ impl Sim {
                 continue;
             };
             for _ in 0..self.copies {
-                if self.cut.contains(&(index, to)) || self.rng.random_bool(self.loss) {
+                if self.blocked_links.contains(&(index, to)) || self.rng.random_bool(self.loss) {
                     continue;
                 }
                 self.sequence += 1;
@@ -199,30 +203,37 @@ impl Sim {
     }
 
     /// How long it took, in steps of 100 ms; None when it did not happen.
-    pub fn run_until(&mut self, limit_ms: u64, done: impl Fn(&Sim) -> bool) -> Option<u64> {
-        let begin = self.now;
+    pub fn run_until(
+        &mut self,
+        limit_ms: u64,
+        done: impl Fn(&GossipSimulation) -> bool,
+    ) -> Option<u64> {
+        let started = self.now;
         while !done(self) {
-            if self.now - begin >= limit_ms {
+            if self.now - started >= limit_ms {
                 return None;
             }
             self.run(100);
         }
-        Some(self.now - begin)
+        Some(self.now - started)
     }
 
-    pub fn running(&self) -> impl Iterator<Item = (usize, &Engine)> {
+    pub fn running(&self) -> impl Iterator<Item = (usize, &GossipEngine)> {
         let all = self.engines.iter().enumerate();
         all.filter_map(|(index, engine)| engine.as_ref().map(|e| (index, e)))
     }
 
-    pub fn view(&self, index: usize, of: usize) -> Option<MemberState> {
-        let members: Vec<Member> = self.engines[index].as_ref()?.members();
-        members.iter().find(|m| m.id == id_of(of)).map(|m| m.state)
+    pub fn view(&self, index: usize, subject: usize) -> Option<MemberState> {
+        let members: Vec<GossipMember> = self.engines[index].as_ref()?.members();
+        members
+            .iter()
+            .find(|m| m.id == id_of(subject))
+            .map(|m| m.state)
     }
 
-    pub fn all_see(&self, of: usize, state: MemberState) -> bool {
-        let mut others = self.running().filter(|(index, _)| *index != of);
-        others.all(|(index, _)| self.view(index, of) == Some(state))
+    pub fn all_see(&self, subject: usize, state: MemberState) -> bool {
+        let mut others = self.running().filter(|(index, _)| *index != subject);
+        others.all(|(index, _)| self.view(index, subject) == Some(state))
     }
 
     pub fn all_see_all(&self) -> bool {
@@ -232,7 +243,7 @@ impl Sim {
 
     pub fn describe(&self) -> String {
         let view = |(index, _)| {
-            let line = (0..self.engines.len()).map(|of| match self.view(index, of) {
+            let line = (0..self.engines.len()).map(|subject| match self.view(index, subject) {
                 Some(MemberState::Alive) => 'a',
                 Some(MemberState::Suspect) => 's',
                 Some(MemberState::Down) => 'D',

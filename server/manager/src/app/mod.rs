@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::Context;
-use krakend_gossip::{Gossip, Locator};
+use krakend_gossip::{AdvertiseResolver, GossipHandle};
 use krakend_proto::{connection_limit::raise_open_file_limit, tls::ReloadableTls};
 use krakend_raft::{GroupConfig, GroupHandle, OpenError, PeerVerify, Timers, check_level};
 use tokio::{net::TcpListener, task::JoinSet};
@@ -47,8 +47,8 @@ pub(crate) struct App {
     pub control: Arc<Control>,
     nodes: Arc<NodePort>,
     group: GroupHandle,
-    gossip: Gossip,
-    locator: Locator,
+    gossip: GossipHandle,
+    locator: AdvertiseResolver,
     stop: CancellationToken,
 }
 

@@ -2,7 +2,7 @@
 //! would say that the whole group is down.
 
 use krakend_api as api;
-use krakend_gossip::{Gossip, Hint, Member, MemberState};
+use krakend_gossip::{ClusterHint, GossipHandle, GossipMember, MemberState};
 use krakend_raft::{GroupHandle, StateView};
 use uuid::Uuid;
 
@@ -12,7 +12,7 @@ use crate::clock;
 const SILENT_MS: u64 = 10_000;
 
 /// Who leads without this manager, and what to do; `None` while it hears a leader, or gossip knows of none that lives.
-pub fn left_out(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Option<String> {
+pub fn left_out(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) -> Option<String> {
     let silent = view.leader.is_none() && view.staleness_ms >= SILENT_MS;
     if !silent || view.state.meta().group_id.is_none() {
         return None;
@@ -28,7 +28,7 @@ pub fn left_out(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Optio
 }
 
 /// The same as an alarm.
-pub fn alarm(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Option<api::Alarm> {
+pub fn alarm(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) -> Option<api::Alarm> {
     Some(api::Alarm {
         kind: "left-out".into(),
         message: left_out(group, gossip, view)?,
@@ -37,32 +37,32 @@ pub fn alarm(group: &GroupHandle, gossip: &Gossip, view: &StateView) -> Option<a
     })
 }
 
-fn living_leader(me: Uuid, hint: &Hint, members: &[Member]) -> Option<Uuid> {
+fn living_leader(me: Uuid, hint: &ClusterHint, members: &[GossipMember]) -> Option<Uuid> {
     let leader = hint.leader.as_ref()?.id;
-    let lives = |member: &Member| member.id == leader && member.state == MemberState::Alive;
+    let lives = |member: &GossipMember| member.id == leader && member.state == MemberState::Alive;
     (leader != me && members.iter().any(lives)).then_some(leader)
 }
 
 #[cfg(test)]
 mod tests {
-    use krakend_gossip::{LeaderHint, Role};
+    use krakend_gossip::{LeaderHint, MemberRole};
 
     use super::*;
 
     #[test]
     fn only_another_manager_that_lives_is_said_to_lead() {
         let [me, other] = [1, 2].map(Uuid::from_u128);
-        let hint = |id| Hint {
+        let hint = |id| ClusterHint {
             leader: Some(LeaderHint {
                 id,
                 term: 3,
                 node_addr: String::new(),
             }),
-            ..Hint::default()
+            ..ClusterHint::default()
         };
-        let member = |state| Member {
+        let member = |state| GossipMember {
             id: other,
-            role: Role::Manager,
+            role: MemberRole::Manager,
             addr: ([127, 0, 0, 1], 7000).into(),
             state,
         };
@@ -71,6 +71,6 @@ mod tests {
         assert_eq!(living_leader(me, &hint(other), &alive), Some(other));
         assert_eq!(living_leader(me, &hint(other), &[down]), None);
         assert_eq!(living_leader(me, &hint(me), &alive), None);
-        assert_eq!(living_leader(me, &Hint::default(), &alive), None);
+        assert_eq!(living_leader(me, &ClusterHint::default(), &alive), None);
     }
 }

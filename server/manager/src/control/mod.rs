@@ -23,7 +23,7 @@ use std::{
 use krakend_domain::{
     Command, LifeCycleSettings, ManagerRecord, RELEASED_LEVEL, TokenRecord, plan_life_cycle,
 };
-use krakend_gossip::{Gossip, Hint, LeaderHint};
+use krakend_gossip::{ClusterHint, GossipHandle, LeaderHint};
 use krakend_raft::{GroupHandle, Leadership, ProposeError, supported_level};
 use sha2::Digest as _;
 use tokio_util::sync::CancellationToken;
@@ -56,7 +56,7 @@ const WRITE_AGAIN: Duration = Duration::from_secs(5);
 pub struct Control {
     pub settings: Arc<Settings>,
     pub group: GroupHandle,
-    pub gossip: Gossip,
+    pub gossip: GossipHandle,
     pub trust: Arc<Trust>,
     pub sessions: Arc<Sessions>,
     /// The SHA-256 of the first admin token, if the operator supplies it.
@@ -346,12 +346,12 @@ fn hint(
     state: &krakend_domain::ClusterState,
     term: u64,
     me: uuid::Uuid,
-) -> Hint {
+) -> ClusterHint {
     let members = control.group.status().members;
     let managers = members
         .iter()
         .map(|member| member.node.node_address.clone());
-    Hint {
+    ClusterHint {
         leader: Some(LeaderHint {
             id: me,
             term,

@@ -85,19 +85,19 @@ impl Observer {
                 session: control.sessions.is_live(node.id),
                 gossip: gossip.unwrap_or(GossipLiveness::Unknown),
                 left_for_good: gossip == Some(GossipLiveness::Left)
-                    && control.gossip.has_left_for_good(node.id.0),
+                    && control.gossip.has_left_permanently(node.id.0),
                 answered: unreachable
-                    .then(|| control.gossip.answered(node.id.0))
+                    .then(|| control.gossip.confirmed_alive_at(node.id.0))
                     .flatten(),
             };
             let seen = self.seen.entry(node.id).or_default();
             let observation = seen.observe(look, (now, self.since));
             if look.is_doubtful(&observation) && asked < ASKED_AT_ONCE {
                 asked += 1;
-                control.gossip.ask(node.id.0);
+                control.gossip.check_liveness(node.id.0);
             }
             if look.is_missed() {
-                control.gossip.ask(node.id.0);
+                control.gossip.check_liveness(node.id.0);
             }
             observed.insert(node.id, observation);
         }

@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use krakend_gossip::{Role, to_remember};
+use krakend_gossip::{MemberRole, peers_to_cache};
 
 use super::{Control, left_out};
 
@@ -79,7 +79,7 @@ fn addresses(control: &Control) -> Vec<String> {
         .collect();
     for seen in control.gossip.members() {
         let member = members.iter().find(|it| it.id == seen.id);
-        if seen.role == Role::Manager
+        if seen.role == MemberRole::Manager
             && let Some((_, port)) = member.and_then(|it| it.node.raft_address.rsplit_once(':'))
             && let Ok(port) = port.parse()
         {
@@ -102,7 +102,7 @@ fn read(file: &Path) -> Vec<SocketAddr> {
 /// Only a hint for the next start, so it is not worth an fsync.
 fn remember(control: &Control, file: &Path, remembered: &mut Vec<SocketAddr>) {
     let me = control.group.identity().manager_id;
-    let alive = to_remember(me, &control.gossip.members(), MAX_REMEMBERED);
+    let alive = peers_to_cache(me, &control.gossip.members(), MAX_REMEMBERED);
     if alive.is_empty() || alive == *remembered {
         return;
     }

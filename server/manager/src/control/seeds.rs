@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use krakend_gossip::Role;
+use krakend_gossip::MemberRole;
 use tokio::task::JoinHandle;
 
 use super::Control;
@@ -19,7 +19,7 @@ impl Seeds {
     pub fn look(&mut self, control: &Control) {
         let me = control.group.identity().manager_id;
         let mut known = control.gossip.members().into_iter();
-        if known.any(|it| it.role == Role::Manager && it.id != me && it.state.is_active()) {
+        if known.any(|it| it.role == MemberRole::Manager && it.id != me && it.state.is_active()) {
             return;
         }
         let members = control.group.status().members.into_iter();

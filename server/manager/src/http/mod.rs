@@ -77,7 +77,7 @@ use axum::{
     response::Response,
     routing::{MethodRouter, delete, get, post, put},
 };
-use krakend_gossip::Gossip;
+use krakend_gossip::GossipHandle;
 use krakend_proto::connection_limit::ConnectionLimiter;
 use krakend_raft::GroupHandle;
 use tokio::net::TcpListener;
@@ -106,7 +106,7 @@ pub const MAX_BODY_BYTES: usize = 2 << 20;
 pub struct Api {
     pub settings: Arc<Settings>,
     pub group: GroupHandle,
-    pub gossip: Gossip,
+    pub gossip: GossipHandle,
     pub trust: Arc<Trust>,
     pub nodes: Arc<NodePort>,
     pub licensing: Arc<Licensing>,

@@ -180,7 +180,7 @@ pub async fn show(
     let view = view(&api, &read, &[WatchTopic::Nodes]).await?;
     let node = view.state.node(id);
     let node = node.ok_or_else(|| Failure::not_found(unknown(&view.state, id)))?;
-    let known = api.gossip.acquaintance(id.0);
+    let known = api.gossip.member_details(id.0);
     let body = api::Node {
         gossip: known.map(|it| api::NodeGossip {
             incarnation: it.incarnation,

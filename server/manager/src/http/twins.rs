@@ -37,7 +37,7 @@ fn in_gossip(api: &Api) -> impl Iterator<Item = Twins> {
     seen.map(|seen| Twins {
         id: NodeId(seen.id),
         addresses: seen.addrs.map(|addr| addr.to_string()),
-        known_ms: seen.known_ms,
+        known_ms: seen.since_first_seen_ms,
     })
 }
 

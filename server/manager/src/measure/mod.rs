@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-use krakend_gossip::Gossip;
+use krakend_gossip::GossipHandle;
 use krakend_raft::GroupHandle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +36,7 @@ const SETTLE_IN: Duration = Duration::from_secs(10);
 /// What this manager measures and knows of the others' figures.
 pub struct Measure {
     group: GroupHandle,
-    gossip: Gossip,
+    gossip: GossipHandle,
     trust: Arc<Trust>,
     sessions: Arc<Sessions>,
     provision: Arc<Provision>,
@@ -48,7 +48,7 @@ pub struct Measure {
 impl Measure {
     pub fn new(
         group: &GroupHandle,
-        gossip: &Gossip,
+        gossip: &GossipHandle,
         trust: &Arc<Trust>,
         sessions: &Arc<Sessions>,
         provision: &Arc<Provision>,

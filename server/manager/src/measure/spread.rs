@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_gossip::Member;
+use krakend_gossip::GossipMember;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -22,7 +22,7 @@ const DAY_MS: u64 = 86_400_000;
 const RESULTS: usize = 100;
 
 /// Whether it has gone. A suspicion tells nothing: it may be each manager's own.
-pub fn has_gone(member: &Member) -> bool {
+pub fn has_gone(member: &GossipMember) -> bool {
     !member.state.is_active()
 }
 

@@ -1,7 +1,7 @@
 //! The gossip keys: names and salts from the state, the keys themselves from the group secrets.
 
 use krakend_domain::GossipKeyring;
-use krakend_gossip::{Key, KeyRing};
+use krakend_gossip::{KeyRing, PacketKey};
 use zeroize::Zeroizing;
 
 use super::Ring;
@@ -44,8 +44,8 @@ pub fn gossip_keys(ring: &Ring, keyring: &GossipKeyring) -> Vec<GossipKey> {
 pub fn gossip_ring(ring: &Ring, keyring: &GossipKeyring) -> anyhow::Result<KeyRing> {
     let keys = gossip_keys(ring, keyring);
     let keys = keys.iter().map(|key| match key.encrypts {
-        true => Key::encrypting(*key.bytes),
-        false => Key::new(*key.bytes),
+        true => PacketKey::encrypting(*key.bytes),
+        false => PacketKey::new(*key.bytes),
     });
     Ok(KeyRing::new(keys.collect())?)
 }

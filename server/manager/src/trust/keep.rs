@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context;
 use krakend_domain::{CertificateLifetime, SecretId, SecretRecord};
-use krakend_gossip::Gossip;
+use krakend_gossip::GossipHandle;
 use krakend_proto::tls::{ClientAuthMode, ReloadableTls, TlsMaterial, TrustedTime};
 use krakend_raft::GroupHandle;
 use tokio::{
@@ -268,7 +268,7 @@ fn material(ring: &Ring, id: Uuid, not_after_ms: u64) -> anyhow::Result<TlsMater
 pub async fn keep(
     trust: Arc<Trust>,
     group: GroupHandle,
-    gossip: Gossip,
+    gossip: GossipHandle,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let mut reread = signal(SignalKind::hangup())?;

@@ -3,7 +3,10 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use krakend_gossip::{Config, Gossip, Hint, LocateError, Locator, LostMember, Role, to_remember};
+use krakend_gossip::{
+    AdvertiseAddressError, AdvertiseResolver, ClusterHint, DownMember, GossipConfig, GossipHandle,
+    MemberRole, peers_to_cache,
+};
 use tokio::net::{UdpSocket, lookup_host};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -20,7 +23,7 @@ const MAX_SEEDS: usize = 64;
 /// This node's place in the gossip pool.
 #[derive(Clone)]
 pub struct Membership {
-    gossip: Gossip,
+    gossip: GossipHandle,
     /// The managers' addresses from the session. A seed may be a balancer that passes no UDP.
     managers: watch::Sender<Vec<String>>,
     /// Ends the upkeep with the last clone.
@@ -43,9 +46,17 @@ impl Membership {
         let mut others = [&settings.seeds[..], managers].concat();
         others.extend(store.members().iter().map(ToString::to_string));
         let (socket, locator, advertise) = open(settings, &others).await?;
-        let gossip = Gossip::start(socket, advertise, id, Role::Node, ring, Config::lan()).await?;
+        let gossip = GossipHandle::start(
+            socket,
+            advertise,
+            id,
+            MemberRole::Node,
+            ring,
+            GossipConfig::lan(),
+        )
+        .await?;
         tracing::info!("gossip runs as {advertise}");
-        gossip.recall(&store.lost_members(clock::wall_ms()));
+        gossip.restore_down_members(&store.lost_members(clock::wall_ms()));
         gossip.join(&store.members());
         let stop = CancellationToken::new();
         let (managers, learned) = watch::channel(managers.to_vec());
@@ -74,11 +85,11 @@ impl Membership {
         self.gossip.identity().addr
     }
 
-    pub fn hint(&self) -> watch::Receiver<Hint> {
+    pub fn hint(&self) -> watch::Receiver<ClusterHint> {
         self.gossip.hint()
     }
 
-    pub fn gossip(&self) -> &Gossip {
+    pub fn gossip(&self) -> &GossipHandle {
         &self.gossip
     }
 }
@@ -86,8 +97,8 @@ impl Membership {
 /// Resolves the seeds anew, tells an address that has changed, and remembers who is there, so that the pool is found again
 /// when all seeds are gone.
 async fn upkeep(
-    gossip: Gossip,
-    locator: Locator,
+    gossip: GossipHandle,
+    locator: AdvertiseResolver,
     seeds: Vec<String>,
     mut learned: watch::Receiver<Vec<String>>,
     store: Arc<Store>,
@@ -108,7 +119,7 @@ async fn upkeep(
             () = tokio::time::sleep(UPKEEP) => {}
             Ok(()) = learned.changed() => {}
         }
-        locator.renew(&gossip, std::future::ready(found)).await;
+        locator.refresh(&gossip, std::future::ready(found)).await;
     }
 }
 
@@ -127,13 +138,13 @@ impl Remembered {
     }
 
     /// Writes what has changed.
-    fn write(&mut self, gossip: &Gossip, store: &Store) -> Result<(), StoreError> {
-        let alive = to_remember(gossip.identity().id, &gossip.members(), MAX_SEEDS / 2);
+    fn write(&mut self, gossip: &GossipHandle, store: &Store) -> Result<(), StoreError> {
+        let alive = peers_to_cache(gossip.identity().id, &gossip.members(), MAX_SEEDS / 2);
         if !alive.is_empty() && alive != self.alive {
             store.set_members(&alive)?;
             self.alive = alive;
         }
-        let down = gossip.lost();
+        let down = gossip.down_members();
         let lost = addresses(&down);
         if lost != self.lost {
             store.set_lost_members(&down, clock::wall_ms())?;
@@ -143,7 +154,7 @@ impl Remembered {
     }
 }
 
-fn addresses(lost: &[LostMember]) -> BTreeMap<Uuid, SocketAddr> {
+fn addresses(lost: &[DownMember]) -> BTreeMap<Uuid, SocketAddr> {
     lost.iter().map(|it| (it.id, it.addr)).collect()
 }
 
@@ -151,11 +162,14 @@ fn addresses(lost: &[LostMember]) -> BTreeMap<Uuid, SocketAddr> {
 pub(super) async fn open(
     settings: &Settings,
     others: &[String],
-) -> anyhow::Result<(UdpSocket, Locator, SocketAddr)> {
+) -> anyhow::Result<(UdpSocket, AdvertiseResolver, SocketAddr)> {
     let listen = settings.gossip_listen;
     let opened = listen_on(listen, settings, others).await;
     let Err(error) = &opened else { return opened };
-    let is_deaf = matches!(error.downcast_ref(), Some(LocateError::Nowhere(_)));
+    let is_deaf = matches!(
+        error.downcast_ref(),
+        Some(AdvertiseAddressError::NoRoute(_))
+    );
     // The usual socket on a machine that has IPv6 alone: one for both hears the others.
     if !is_deaf
         || listen.ip() != Ipv4Addr::UNSPECIFIED
@@ -171,11 +185,11 @@ async fn listen_on(
     listen: SocketAddr,
     settings: &Settings,
     others: &[String],
-) -> anyhow::Result<(UdpSocket, Locator, SocketAddr)> {
+) -> anyhow::Result<(UdpSocket, AdvertiseResolver, SocketAddr)> {
     let socket = UdpSocket::bind(listen).await.map_err(|error| {
         anyhow::anyhow!("cannot listen on {listen}/udp for gossip: {error}; set `gossip_listen`")
     })?;
-    let locator = Locator::new(socket.local_addr()?, settings.gossip_advertise.clone());
+    let locator = AdvertiseResolver::new(socket.local_addr()?, settings.gossip_advertise.clone());
     let advertise = locator.find(None, resolve(others)).await?;
     Ok((socket, locator, advertise))
 }
@@ -193,26 +207,26 @@ async fn resolve(names: &[String]) -> Vec<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use krakend_gossip::{Key, KeyRing, MemberState};
+    use krakend_gossip::{KeyRing, MemberState, PacketKey};
 
     use super::*;
 
     const LIMIT: Duration = Duration::from_secs(30);
 
-    async fn member(id: u128) -> Gossip {
+    async fn member(id: u128) -> GossipHandle {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("bound");
         let addr = socket.local_addr().expect("an address");
-        let ring = KeyRing::new(vec![Key::new([1; 32])]).expect("a ring");
+        let ring = KeyRing::new(vec![PacketKey::new([1; 32])]).expect("a ring");
         let id = Uuid::from_u128(id);
-        let hasty = Config {
+        let hasty = GossipConfig {
             probe_period_ms: 200,
             probe_timeout_ms: 50,
-            doubt_ms: 100,
+            pre_suspicion_ms: 100,
             suspect_min_ms: 100,
             suspect_max_ms: 200,
-            ..Config::lan()
+            ..GossipConfig::lan()
         };
-        let gossip = Gossip::start(socket, addr, id, Role::Node, ring, hasty).await;
+        let gossip = GossipHandle::start(socket, addr, id, MemberRole::Node, ring, hasty).await;
         gossip.expect("started")
     }
 
@@ -229,7 +243,7 @@ mod tests {
     async fn a_member_that_went_down_is_known_to_the_next_run_and_forgotten_when_it_is_back() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(dir.path()).expect("opened");
-        let view = |gossip: &Gossip| gossip.members().first().map(|it| it.state);
+        let view = |gossip: &GossipHandle| gossip.members().first().map(|it| it.state);
         let (ours, other) = (member(1).await, member(2).await);
         ours.join(&[other.identity().addr]);
         until(|| view(&ours) == Some(MemberState::Alive)).await;
@@ -240,7 +254,7 @@ mod tests {
         drop(ours);
 
         let ours = member(1).await;
-        ours.recall(&store.lost_members(clock::wall_ms()));
+        ours.restore_down_members(&store.lost_members(clock::wall_ms()));
         assert_eq!(view(&ours), Some(MemberState::Down));
         let back = member(2).await;
         back.join(&[ours.identity().addr]);

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use krakend_gossip::{Hint, ask_from_outside};
+use krakend_gossip::{ClusterHint, query_hint};
 use rand::seq::IteratorRandom;
 use uuid::Uuid;
 
@@ -19,7 +19,7 @@ pub async fn ask_remembered(
     store: &Store,
     id: Uuid,
     keys: &GossipKeys,
-) -> anyhow::Result<Hint> {
+) -> anyhow::Result<ClusterHint> {
     let ring = keys
         .ring()
         .ok_or_else(|| anyhow::anyhow!("the stored gossip keys are damaged"))?;
@@ -28,9 +28,9 @@ pub async fn ask_remembered(
     let remembered = store.members().into_iter().chain(lost);
     let members = remembered.choose_multiple(&mut rand::rng(), ASKED_AT_ONCE);
     if members.is_empty() {
-        return Ok(Hint::default());
+        return Ok(ClusterHint::default());
     }
     let others: Vec<String> = members.iter().map(ToString::to_string).collect();
     let (socket, _, address) = open(settings, &others).await?;
-    Ok(ask_from_outside(&socket, address, id, ring, &members, ANSWER_WITHIN).await)
+    Ok(query_hint(&socket, address, id, ring, &members, ANSWER_WITHIN).await)
 }

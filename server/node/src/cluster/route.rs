@@ -1,4 +1,4 @@
-use krakend_gossip::Hint;
+use krakend_gossip::ClusterHint;
 
 /// Redirects that are followed at once; then a pause, so that two managers who point at each other cost nothing.
 const MAX_REDIRECTS: u32 = 4;
@@ -39,7 +39,7 @@ impl Route {
     }
 
     /// The manager to try now: where the last one pointed, else the leader that gossip names, else the next in turn.
-    pub fn next(&mut self, hint: &Hint) -> Option<String> {
+    pub fn next(&mut self, hint: &ClusterHint) -> Option<String> {
         self.learn(&hint.managers);
         if let Some(redirect) = self.redirect.take() {
             return Some(redirect);
@@ -89,7 +89,7 @@ impl Route {
 }
 
 /// Whether gossip names a newer leader than the one this session is with.
-pub fn should_move(session_term: u64, session_address: &str, hint: &Hint) -> bool {
+pub fn should_move(session_term: u64, session_address: &str, hint: &ClusterHint) -> bool {
     hint.leader
         .as_ref()
         .is_some_and(|leader| leader.term > session_term && leader.node_addr != session_address)
@@ -102,14 +102,14 @@ mod tests {
 
     use super::*;
 
-    fn hint(term: u64, leader: &str) -> Hint {
-        Hint {
+    fn hint(term: u64, leader: &str) -> ClusterHint {
+        ClusterHint {
             leader: Some(LeaderHint {
                 id: Uuid::nil(),
                 term,
                 node_addr: leader.into(),
             }),
-            ..Hint::default()
+            ..ClusterHint::default()
         }
     }
 
@@ -121,7 +121,7 @@ mod tests {
     fn managers_and_seeds_are_tried_in_turn_each_once() {
         let mut route = Route::new(&strings(&["s:1", "m:1"]), &strings(&["m:1", "m:2"]));
         let tried: Vec<_> = (0..4)
-            .filter_map(|_| route.next(&Hint::default()))
+            .filter_map(|_| route.next(&ClusterHint::default()))
             .collect();
         assert_eq!(tried, ["m:1", "m:2", "s:1", "m:1"]);
     }
@@ -147,15 +147,18 @@ mod tests {
     #[test]
     fn a_leader_that_is_asked_again_is_asked_before_all_others() {
         let mut route = Route::new(&strings(&["gone:1"]), &strings(&["l:1"]));
-        assert_eq!(route.next(&Hint::default()).as_deref(), Some("l:1"));
+        assert_eq!(route.next(&ClusterHint::default()).as_deref(), Some("l:1"));
         route.again("l:1");
-        assert_eq!(route.next(&Hint::default()).as_deref(), Some("l:1"));
-        assert_eq!(route.next(&Hint::default()).as_deref(), Some("gone:1"));
+        assert_eq!(route.next(&ClusterHint::default()).as_deref(), Some("l:1"));
+        assert_eq!(
+            route.next(&ClusterHint::default()).as_deref(),
+            Some("gone:1")
+        );
     }
 
     #[test]
     fn without_any_address_there_is_nobody_to_try() {
-        assert_eq!(Route::default().next(&Hint::default()), None);
+        assert_eq!(Route::default().next(&ClusterHint::default()), None);
     }
 
     #[test]
@@ -163,6 +166,6 @@ mod tests {
         assert!(should_move(3, "a:1", &hint(4, "b:1")));
         assert!(!should_move(3, "a:1", &hint(3, "b:1")), "the same term");
         assert!(!should_move(3, "a:1", &hint(4, "a:1")), "the same manager");
-        assert!(!should_move(3, "a:1", &Hint::default()));
+        assert!(!should_move(3, "a:1", &ClusterHint::default()));
     }
 }

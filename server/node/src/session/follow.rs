@@ -2,7 +2,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use krakend_gossip::Hint;
+use krakend_gossip::ClusterHint;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -356,7 +356,7 @@ impl Follower {
         let token = join_token::find(&self.settings).map_err(|error| error.to_string())?;
         route.learn(token.managers());
         let address = route
-            .next(&Hint::default())
+            .next(&ClusterHint::default())
             .ok_or("no manager is known: set `seed`")?;
         let wanted = self.store.lost_node_id();
         let enrolling = enroll(&self.store, &token, &address, wanted);

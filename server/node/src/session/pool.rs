@@ -1,7 +1,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use krakend_gossip::Hint;
+use krakend_gossip::ClusterHint;
 use tokio::sync::watch;
 
 use super::follow::{Follower, Phase};
@@ -56,23 +56,27 @@ impl Follower {
     }
 
     /// The gossip's hint; without gossip one that never changes.
-    pub(super) fn hint(&self, membership: Option<&Membership>) -> watch::Receiver<Hint> {
+    pub(super) fn hint(&self, membership: Option<&Membership>) -> watch::Receiver<ClusterHint> {
         match membership {
             Some(membership) => membership.hint(),
-            None => watch::channel(Hint::default()).1,
+            None => watch::channel(ClusterHint::default()).1,
         }
     }
 
     /// What members say to a node that is none and finds no manager where they were: those that it knew may all have moved.
-    pub(super) async fn hint_from_outside(&self, enrolled: &Enrolled, managers: &[String]) -> Hint {
+    pub(super) async fn hint_from_outside(
+        &self,
+        enrolled: &Enrolled,
+        managers: &[String],
+    ) -> ClusterHint {
         let Ok(Some(keys)) = self.store.gossip_keys() else {
-            return Hint::default();
+            return ClusterHint::default();
         };
         let id = enrolled.node_id.0;
         let asked = ask_remembered(&self.settings, &self.store, id, &keys).await;
         let mut hint = asked.unwrap_or_else(|error| {
             tracing::debug!("no member was asked for the managers: {error}");
-            Hint::default()
+            ClusterHint::default()
         });
         // What members believe may be older than what this node knows.
         for known in managers {

@@ -1,5 +1,5 @@
 use krakend_domain::{FleetName, NodeId};
-use krakend_gossip::{Key, KeyRing};
+use krakend_gossip::{KeyRing, PacketKey};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zeroize::Zeroizing;
@@ -143,8 +143,8 @@ impl GossipKeys {
     pub fn ring(&self) -> Option<KeyRing> {
         let keys = self.keys.iter().enumerate();
         let keys = keys.map(|(at, key)| match self.encrypting & 1 << at {
-            0 => Key::new(*key),
-            _ => Key::encrypting(*key),
+            0 => PacketKey::new(*key),
+            _ => PacketKey::encrypting(*key),
         });
         KeyRing::new(keys.collect()).ok()
     }

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use krakend_domain::Millis;
-use krakend_gossip::{LostMember, Role};
+use krakend_gossip::{DownMember, MemberRole};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -17,18 +17,18 @@ const REMEMBERED_MS: Millis = 30 * 86_400_000;
 #[derive(Serialize, Deserialize)]
 struct Lost {
     id: Uuid,
-    role: Role,
+    role: MemberRole,
     gossip_address: SocketAddr,
     down_since_ms: Millis,
 }
 
 impl Store {
     /// Members that were down when this was last written, and went down within the last 30 days.
-    pub fn lost_members(&self, now_ms: Millis) -> Vec<LostMember> {
+    pub fn lost_members(&self, now_ms: Millis) -> Vec<DownMember> {
         // Losing them costs a detour, not a start.
         let stored = self.read_json::<Vec<Lost>>(LOST).ok().flatten();
         let stored = stored.unwrap_or_default().into_iter();
-        let lost = stored.map(|it| LostMember {
+        let lost = stored.map(|it| DownMember {
             id: it.id,
             role: it.role,
             addr: it.gossip_address,
@@ -37,7 +37,7 @@ impl Store {
         lost.filter(|it| it.down_ms < REMEMBERED_MS).collect()
     }
 
-    pub fn set_lost_members(&self, lost: &[LostMember], now_ms: Millis) -> Result<(), StoreError> {
+    pub fn set_lost_members(&self, lost: &[DownMember], now_ms: Millis) -> Result<(), StoreError> {
         let lost = lost.iter().map(|it| Lost {
             id: it.id,
             role: it.role,
@@ -60,9 +60,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(dir.path()).expect("opened");
         assert_eq!(store.lost_members(NOW_MS), []);
-        let lost = [1, 8].map(|days| LostMember {
+        let lost = [1, 8].map(|days| DownMember {
             id: Uuid::from_u128(days.into()),
-            role: Role::Node,
+            role: MemberRole::Node,
             addr: ([192, 0, 2, 1], 7000).into(),
             down_ms: days * DAY_MS,
         });

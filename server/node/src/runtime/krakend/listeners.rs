@@ -48,7 +48,7 @@ impl Listener {
     /// As Go does: no host means every address, of both families where there are two.
     pub(crate) async fn bind(&self) -> std::io::Result<TcpListener> {
         if matches!(self.host.as_str(), "" | "0.0.0.0") {
-            let every = (krakend_gossip::every_address(), self.port).into();
+            let every = (krakend_gossip::wildcard_address(), self.port).into();
             return TcpListener::bind(krakend_gateway::dual_stack(every)).await;
         }
         TcpListener::bind((self.host.as_str(), self.port)).await

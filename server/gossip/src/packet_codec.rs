@@ -3,7 +3,7 @@ use std::borrow::Cow;
 use bytes::{BufMut, Bytes, BytesMut};
 use hmac::Mac;
 
-use crate::keys::{Key, KeyRing};
+use crate::keys::{KeyRing, PacketKey};
 use crate::replay::ReplayGuard;
 
 /// No datagram is longer, sent or accepted: fits every common path unbroken.
@@ -27,16 +27,16 @@ pub(crate) const MAX_BODY_BYTES: usize = MAX_PACKET_BYTES - HEADER_BYTES - CIPHE
 /// XChaCha20-Poly1305 with the header as associated data; its nonce is
 /// instance and counter, which never come twice under one key.
 #[derive(Debug)]
-pub(crate) struct Seal {
+pub(crate) struct PacketCodec {
     keys: KeyRing,
     instance: u64,
     counter: u64,
-    guard: ReplayGuard,
+    replay_guard: ReplayGuard,
 }
 
 /// Why a datagram was not let in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum PacketError {
     Oversized,
     Malformed,
     BadMac,
@@ -45,14 +45,14 @@ pub(crate) enum Refusal {
     Echo,
 }
 
-impl Seal {
+impl PacketCodec {
     /// `instance` must be random, drawn anew at each start.
     pub(crate) fn new(keys: KeyRing, instance: u64) -> Self {
         Self {
             keys,
             instance,
             counter: 0,
-            guard: ReplayGuard::new(ReplayGuard::CAPACITY),
+            replay_guard: ReplayGuard::new(ReplayGuard::CAPACITY),
         }
     }
 
@@ -66,7 +66,7 @@ impl Seal {
             return None;
         }
         self.counter += 1;
-        let (id, key) = self.keys.signing();
+        let (id, key) = self.keys.signing_key();
         let mut packet = BytesMut::with_capacity(MAX_PACKET_BYTES);
         packet.put_slice(&MAGIC);
         packet.put_u8(if key.encrypts() { ENCRYPTED } else { PLAIN });
@@ -86,33 +86,36 @@ impl Seal {
 
     /// The body of an authentic, new packet. Nothing but the fixed header is
     /// looked at before the tag has been verified.
-    pub(crate) fn open<'a>(&mut self, packet: &'a [u8]) -> Result<Cow<'a, [u8]>, Refusal> {
+    pub(crate) fn open<'a>(&mut self, packet: &'a [u8]) -> Result<Cow<'a, [u8]>, PacketError> {
         if packet.len() > MAX_PACKET_BYTES {
-            return Err(Refusal::Oversized);
+            return Err(PacketError::Oversized);
         }
         if packet.len() < HEADER_BYTES + TAG_BYTES || packet[..3] != MAGIC {
-            return Err(Refusal::Malformed);
+            return Err(PacketError::Malformed);
         }
         let (signed, tag) = packet.split_at(packet.len() - TAG_BYTES);
         let id = [signed[4], signed[5], signed[6], signed[7]];
-        let key = self.keys.with_id(id).find(|key| verifies(key, signed, tag));
-        let key = key.ok_or(Refusal::BadMac)?;
+        let key = self
+            .keys
+            .with_id(id)
+            .find(|key| is_mac_valid(key, signed, tag));
+        let key = key.ok_or(PacketError::BadMac)?;
         let mode = if key.encrypts() { ENCRYPTED } else { PLAIN };
         if signed[3] != mode {
-            return Err(Refusal::Malformed);
+            return Err(PacketError::Malformed);
         }
         let (header, body) = signed.split_at(HEADER_BYTES);
         let body = match key.encrypts() {
             true => key.decrypt(nonce(header), header, body).map(Cow::Owned),
             false => Some(Cow::Borrowed(body)),
         };
-        let body = body.ok_or(Refusal::BadMac)?;
+        let body = body.ok_or(PacketError::BadMac)?;
         let (instance, counter) = (be_u64(&header[8..16]), be_u64(&header[16..24]));
         if instance == self.instance {
-            return Err(Refusal::Echo);
+            return Err(PacketError::Echo);
         }
-        if !self.guard.accept(instance, counter) {
-            return Err(Refusal::Replayed);
+        if !self.replay_guard.accept(instance, counter) {
+            return Err(PacketError::Replayed);
         }
         Ok(body)
     }
@@ -131,7 +134,7 @@ fn nonce(header: &[u8]) -> [u8; 24] {
 }
 
 /// In constant time (`verify_truncated_left` compares so).
-fn verifies(key: &Key, signed: &[u8], tag: &[u8]) -> bool {
+fn is_mac_valid(key: &PacketKey, signed: &[u8], tag: &[u8]) -> bool {
     key.mac(signed)
         .is_some_and(|mac| mac.verify_truncated_left(tag).is_ok())
 }
@@ -144,30 +147,30 @@ fn be_u64(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn seal(keys: &[u8], instance: u64) -> Seal {
-        let keys = keys.iter().map(|b| Key::new([*b; 32])).collect();
-        Seal::new(KeyRing::new(keys).unwrap(), instance)
+    fn codec(keys: &[u8], instance: u64) -> PacketCodec {
+        let keys = keys.iter().map(|b| PacketKey::new([*b; 32])).collect();
+        PacketCodec::new(KeyRing::new(keys).unwrap(), instance)
     }
 
     #[test]
     fn a_sealed_body_comes_out_once() {
-        let (mut a, mut b) = (seal(&[1], 10), seal(&[1], 20));
+        let (mut a, mut b) = (codec(&[1], 10), codec(&[1], 20));
         let packet = a.seal(b"hello").unwrap();
         assert_eq!(b.open(&packet).as_deref(), Ok(&b"hello"[..]));
-        assert_eq!(b.open(&packet), Err(Refusal::Replayed));
-        assert_eq!(a.open(&packet), Err(Refusal::Echo));
+        assert_eq!(b.open(&packet), Err(PacketError::Replayed));
+        assert_eq!(a.open(&packet), Err(PacketError::Echo));
     }
 
     #[test]
     fn every_changed_bit_is_noticed() {
-        let (mut a, mut b) = (seal(&[1], 10), seal(&[1], 20));
+        let (mut a, mut b) = (codec(&[1], 10), codec(&[1], 20));
         let packet = a.seal(b"hello").unwrap();
         for bit in 0..packet.len() * 8 {
             let mut forged = packet.to_vec();
             forged[bit / 8] ^= 1 << (bit % 8);
-            let refused = b.open(&forged);
+            let result = b.open(&forged);
             assert!(
-                matches!(refused, Err(Refusal::BadMac | Refusal::Malformed)),
+                matches!(result, Err(PacketError::BadMac | PacketError::Malformed)),
                 "bit {bit}"
             );
         }
@@ -176,7 +179,7 @@ mod tests {
 
     #[test]
     fn every_truncation_is_noticed() {
-        let (mut a, mut b) = (seal(&[1], 10), seal(&[1], 20));
+        let (mut a, mut b) = (codec(&[1], 10), codec(&[1], 20));
         let packet = a.seal(b"hello").unwrap();
         for length in 0..packet.len() {
             assert!(b.open(&packet[..length]).is_err(), "length {length}");
@@ -185,38 +188,41 @@ mod tests {
 
     #[test]
     fn the_first_key_signs_and_all_verify() {
-        let (mut old, mut both) = (seal(&[1], 10), seal(&[2, 1], 20));
-        let mut new = seal(&[2], 30);
+        let (mut old, mut both) = (codec(&[1], 10), codec(&[2, 1], 20));
+        let mut new = codec(&[2], 30);
         let from_old = old.seal(b"x").unwrap();
         assert!(both.open(&from_old).is_ok());
-        assert_eq!(new.open(&from_old), Err(Refusal::BadMac));
+        assert_eq!(new.open(&from_old), Err(PacketError::BadMac));
         assert!(new.open(&both.seal(b"y").unwrap()).is_ok());
     }
 
     #[test]
     fn a_body_that_does_not_fit_is_not_sealed() {
-        let (mut a, mut b) = (seal(&[1], 10), seal(&[1], 20));
+        let (mut a, mut b) = (codec(&[1], 10), codec(&[1], 20));
         let full = a.seal(&[7; MAX_BODY_BYTES]).unwrap();
         assert_eq!(full.len(), MAX_PACKET_BYTES - CIPHER_BYTES);
         assert!(b.open(&full).is_ok());
         assert!(a.seal(&[7; MAX_BODY_BYTES + 1]).is_none());
-        assert_eq!(b.open(&[0; MAX_PACKET_BYTES + 1]), Err(Refusal::Oversized));
+        assert_eq!(
+            b.open(&[0; MAX_PACKET_BYTES + 1]),
+            Err(PacketError::Oversized)
+        );
     }
 
-    fn encrypting(byte: u8, instance: u64) -> Seal {
-        let ring = KeyRing::new(vec![Key::encrypting([byte; 32])]).unwrap();
-        Seal::new(ring, instance)
+    fn encrypting_codec(byte: u8, instance: u64) -> PacketCodec {
+        let ring = KeyRing::new(vec![PacketKey::encrypting([byte; 32])]).unwrap();
+        PacketCodec::new(ring, instance)
     }
 
     #[test]
     fn an_encrypted_body_comes_out_and_is_not_to_be_read_on_the_way() {
-        let (mut a, mut b) = (encrypting(1, 10), encrypting(1, 20));
+        let (mut a, mut b) = (encrypting_codec(1, 10), encrypting_codec(1, 20));
         let text = b"manager-1.example.org:7000";
         let (one, two) = (a.seal(text).unwrap(), a.seal(text).unwrap());
         assert!(!one.windows(7).any(|part| part == b"manager"));
         assert_ne!(one[HEADER_BYTES..], two[HEADER_BYTES..]);
         assert_eq!(b.open(&one).as_deref(), Ok(&text[..]));
-        assert_eq!(b.open(&one), Err(Refusal::Replayed));
+        assert_eq!(b.open(&one), Err(PacketError::Replayed));
         let full = a.seal(&[7; MAX_BODY_BYTES]).unwrap();
         assert_eq!(full.len(), MAX_PACKET_BYTES);
         assert!(b.open(&full).is_ok());
@@ -224,10 +230,10 @@ mod tests {
 
     #[test]
     fn a_key_that_encrypts_takes_nothing_in_the_clear_and_the_other_way_round() {
-        let (mut plain, mut secret) = (seal(&[1], 10), encrypting(1, 20));
+        let (mut plain, mut secret) = (codec(&[1], 10), encrypting_codec(1, 20));
         let clear = plain.seal(b"hello").unwrap();
-        assert_eq!(secret.open(&clear), Err(Refusal::Malformed));
-        let hidden = secret.seal(b"hello").unwrap();
-        assert_eq!(plain.open(&hidden), Err(Refusal::Malformed));
+        assert_eq!(secret.open(&clear), Err(PacketError::Malformed));
+        let encrypted = secret.seal(b"hello").unwrap();
+        assert_eq!(plain.open(&encrypted), Err(PacketError::Malformed));
     }
 }

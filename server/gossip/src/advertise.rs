@@ -4,13 +4,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use tokio::net::lookup_host;
 
-use crate::gossip::Gossip;
+use crate::gossip::GossipHandle;
 
 /// Others that are looked at for a way to them.
-const MAX_OTHERS: usize = 64;
+const MAX_ROUTE_LOOKUPS: usize = 64;
 /// Addresses that are set aside for documentation: what leads to them is the
 /// default route.
-const WORLD: [SocketAddr; 2] = [
+const DEFAULT_ROUTE_TARGETS: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
     SocketAddr::new(
         IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
@@ -20,7 +20,7 @@ const WORLD: [SocketAddr; 2] = [
 
 /// Why there is no address that others could reach.
 #[derive(Debug, thiserror::Error)]
-pub enum LocateError {
+pub enum AdvertiseAddressError {
     /// The resolver does not know the name, or does not answer.
     #[error("{name}, the name that gossip is to tell others, is not resolved: {error}")]
     Unresolved {
@@ -34,7 +34,7 @@ pub enum LocateError {
         "gossip listens on {0}/udp, and this machine has no {family} address that leads to others",
         family = family(.0)
     )]
-    Nowhere(SocketAddr),
+    NoRoute(SocketAddr),
 }
 
 fn family(listen: &SocketAddr) -> &'static str {
@@ -47,12 +47,12 @@ fn family(listen: &SocketAddr) -> &'static str {
 /// Finds the address that a member tells others, at its start and again
 /// whenever addresses may have changed.
 #[derive(Debug, Clone)]
-pub struct Locator {
+pub struct AdvertiseResolver {
     listen: SocketAddr,
     name: Option<String>,
 }
 
-impl Locator {
+impl AdvertiseResolver {
     /// `listen` is what the socket is bound to, `name` the `host:port` that the
     /// operator wants to be told, if any.
     #[must_use]
@@ -73,47 +73,53 @@ impl Locator {
     pub async fn find(
         &self,
         current: Option<SocketAddr>,
-        others: impl Future<Output = Vec<SocketAddr>>,
-    ) -> Result<SocketAddr, LocateError> {
-        let named = match &self.name {
-            Some(name) => look_up(name).await?,
+        peers: impl Future<Output = Vec<SocketAddr>>,
+    ) -> Result<SocketAddr, AdvertiseAddressError> {
+        let resolved = match &self.name {
+            Some(name) => resolve_name(name).await?,
             None => Vec::new(),
         };
         // Who writes an address instead of a name means it, loopback, too.
-        let written = self.name.as_ref().and_then(|name| name.parse().ok());
-        if let Some(written) = written.filter(|it: &SocketAddr| fits(self.listen.ip(), it.ip())) {
-            return Ok(written);
+        let literal = self.name.as_ref().and_then(|name| name.parse().ok());
+        if let Some(literal) =
+            literal.filter(|it: &SocketAddr| is_reachable_at(self.listen.ip(), it.ip()))
+        {
+            return Ok(literal);
         }
-        let choose = |own: &[IpAddr]| choose(self.listen, &named, own, current);
+        let choose = |local: &[IpAddr]| choose(self.listen, &resolved, local, current);
         if let Some(found) = choose(&[]) {
             return Ok(found);
         }
         // Of several interfaces each may lead to somebody: no moving to and fro.
-        let is_far = |it: &SocketAddr| !it.ip().is_loopback();
-        if let Some(current) = current.filter(is_far)
-            && own_address_towards(current) == Some(current.ip())
+        let is_routable = |it: &SocketAddr| !it.ip().is_loopback();
+        if let Some(current) = current.filter(is_routable)
+            && source_address_for(current) == Some(current.ip())
         {
             return Ok(current);
         }
-        let mut others = others.await;
-        others.truncate(MAX_OTHERS);
-        if others.is_empty() {
-            others.extend(WORLD);
+        let mut peers = peers.await;
+        peers.truncate(MAX_ROUTE_LOOKUPS);
+        if peers.is_empty() {
+            peers.extend(DEFAULT_ROUTE_TARGETS);
         }
-        let own = others.into_iter().filter_map(own_address_towards);
-        choose(&own.collect::<Vec<_>>()).ok_or(LocateError::Nowhere(self.listen))
+        let local = peers.into_iter().filter_map(source_address_for);
+        choose(&local.collect::<Vec<_>>()).ok_or(AdvertiseAddressError::NoRoute(self.listen))
     }
 
     /// Looks again, and tells the others if the address has changed. `seeds`:
     /// where members may be whom gossip does not know.
-    pub async fn renew(&self, gossip: &Gossip, seeds: impl Future<Output = Vec<SocketAddr>>) {
+    pub async fn refresh(
+        &self,
+        gossip: &GossipHandle,
+        seeds: impl Future<Output = Vec<SocketAddr>>,
+    ) {
         let current = gossip.identity().addr;
-        let others = async {
-            let mut others = seeds.await;
-            others.extend(gossip.members().iter().map(|it| it.addr));
-            others
+        let peers = async {
+            let mut peers = seeds.await;
+            peers.extend(gossip.members().iter().map(|it| it.addr));
+            peers
         };
-        match self.find(Some(current), others).await {
+        match self.find(Some(current), peers).await {
             Ok(found) if found != current => {
                 tracing::info!("gossip runs as {found} from now on, and no longer as {current}");
                 gossip.set_address(found);
@@ -125,9 +131,9 @@ impl Locator {
     }
 }
 
-async fn look_up(name: &str) -> Result<Vec<SocketAddr>, LocateError> {
+async fn resolve_name(name: &str) -> Result<Vec<SocketAddr>, AdvertiseAddressError> {
     let found = lookup_host(name).await;
-    let found = found.map_err(|error| LocateError::Unresolved {
+    let found = found.map_err(|error| AdvertiseAddressError::Unresolved {
         name: name.to_owned(),
         error,
     })?;
@@ -136,14 +142,14 @@ async fn look_up(name: &str) -> Result<Vec<SocketAddr>, LocateError> {
 
 /// This machine's address on the way to `other`, if there is a way. Nothing is
 /// sent. For an address of this machine it is that address.
-fn own_address_towards(other: SocketAddr) -> Option<IpAddr> {
-    let any = match other {
+fn source_address_for(peer: SocketAddr) -> Option<IpAddr> {
+    let any = match peer {
         SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(other).ok()?;
-    socket.local_addr().ok().map(|own| own.ip())
+    socket.connect(peer).ok()?;
+    socket.local_addr().ok().map(|local| local.ip())
 }
 
 /// The address to tell: where the name leads, else where the socket listens,
@@ -152,30 +158,30 @@ fn own_address_towards(other: SocketAddr) -> Option<IpAddr> {
 /// machine's own name, and on another machine it means somebody else.
 fn choose(
     listen: SocketAddr,
-    named: &[SocketAddr],
-    own: &[IpAddr],
+    resolved: &[SocketAddr],
+    local: &[IpAddr],
     current: Option<SocketAddr>,
 ) -> Option<SocketAddr> {
     let (ip, port) = (listen.ip(), listen.port());
-    let is_far = |it: &SocketAddr| !it.ip().is_loopback();
-    let fitting = |all: &[SocketAddr]| -> Vec<SocketAddr> {
-        let fitting = all.iter().filter(|it| fits(ip, it.ip()));
-        fitting.copied().collect()
+    let is_routable = |it: &SocketAddr| !it.ip().is_loopback();
+    let reachable = |all: &[SocketAddr]| -> Vec<SocketAddr> {
+        let reachable = all.iter().filter(|it| is_reachable_at(ip, it.ip()));
+        reachable.copied().collect()
     };
-    let own: Vec<SocketAddr> = own.iter().map(|it| SocketAddr::new(*it, port)).collect();
-    let (named, own) = (fitting(named), fitting(&own));
-    let first = |all: &[SocketAddr], wanted: &dyn Fn(&SocketAddr) -> bool| {
-        let stays = current.filter(|it| all.contains(it) && wanted(it));
-        stays.or_else(|| all.iter().copied().find(|it| wanted(it)))
+    let local: Vec<SocketAddr> = local.iter().map(|it| SocketAddr::new(*it, port)).collect();
+    let (resolved, local) = (reachable(resolved), reachable(&local));
+    let first = |all: &[SocketAddr], predicate: &dyn Fn(&SocketAddr) -> bool| {
+        let unchanged = current.filter(|it| all.contains(it) && predicate(it));
+        unchanged.or_else(|| all.iter().copied().find(|it| predicate(it)))
     };
-    first(&named, &|it| is_far(it) || ip.is_loopback())
+    first(&resolved, &|it| is_routable(it) || ip.is_loopback())
         .or_else(|| (!ip.is_unspecified()).then_some(listen))
-        .or_else(|| first(&own, &is_far))
-        .or_else(|| first(&own, &|_| true))
+        .or_else(|| first(&local, &is_routable))
+        .or_else(|| first(&local, &|_| true))
 }
 
 /// Whether a socket that listens on `listen` is reached at `ip`.
-fn fits(listen: IpAddr, ip: IpAddr) -> bool {
+fn is_reachable_at(listen: IpAddr, ip: IpAddr) -> bool {
     match (listen, ip) {
         _ if ip.is_unspecified() => false,
         (IpAddr::V4(_), IpAddr::V4(_)) => true,
@@ -195,68 +201,68 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn ips(words: &str) -> Vec<IpAddr> {
-        let words = words.split_whitespace();
-        words.map(|it| it.parse().unwrap()).collect()
+    fn ips(text: &str) -> Vec<IpAddr> {
+        let text = text.split_whitespace();
+        text.map(|it| it.parse().unwrap()).collect()
     }
 
-    fn chosen(listen: &str, named: &str, own: &str, current: &str) -> String {
-        let named: Vec<_> = ips(named)
+    fn chosen(listen: &str, resolved: &str, local: &str, current: &str) -> String {
+        let resolved: Vec<_> = ips(resolved)
             .into_iter()
             .map(|it| SocketAddr::new(it, 7000))
             .collect();
         let current = current.parse().ok().map(|it| SocketAddr::new(it, 7000));
-        let found = choose(addr(listen), &named, &ips(own), current);
+        let found = choose(addr(listen), &resolved, &ips(local), current);
         found.map_or("none".into(), |it| it.ip().to_string())
     }
 
     #[test]
-    fn others_are_told_an_address_that_they_reach() {
-        let every = "0.0.0.0:7000";
-        let both = "[::]:7000";
+    fn the_advertised_address_is_one_that_peers_can_reach() {
+        let any_v4 = "0.0.0.0:7000";
+        let dual_stack = "[::]:7000";
         let table = [
             // listen, the name's addresses, own addresses towards others, current, told
-            (every, "10.0.0.1", "10.0.0.9", "", "10.0.0.1"),
-            (every, "127.0.1.1", "10.0.0.9", "", "10.0.0.9"),
-            (every, "127.0.1.1 10.0.0.1", "", "", "10.0.0.1"),
-            (every, "127.0.1.1", "127.0.0.1 10.0.0.9", "", "10.0.0.9"),
-            (every, "127.0.1.1", "127.0.0.1", "", "127.0.0.1"),
-            (every, "127.0.1.1", "", "", "none"),
-            (every, "fd00::1 10.0.0.1", "", "", "10.0.0.1"),
-            (every, "fd00::1", "fd00::9", "", "none"),
-            (every, "", "10.0.0.9", "", "10.0.0.9"),
+            (any_v4, "10.0.0.1", "10.0.0.9", "", "10.0.0.1"),
+            (any_v4, "127.0.1.1", "10.0.0.9", "", "10.0.0.9"),
+            (any_v4, "127.0.1.1 10.0.0.1", "", "", "10.0.0.1"),
+            (any_v4, "127.0.1.1", "127.0.0.1 10.0.0.9", "", "10.0.0.9"),
+            (any_v4, "127.0.1.1", "127.0.0.1", "", "127.0.0.1"),
+            (any_v4, "127.0.1.1", "", "", "none"),
+            (any_v4, "fd00::1 10.0.0.1", "", "", "10.0.0.1"),
+            (any_v4, "fd00::1", "fd00::9", "", "none"),
+            (any_v4, "", "10.0.0.9", "", "10.0.0.9"),
             ("10.0.0.5:7000", "127.0.1.1", "10.0.0.9", "", "10.0.0.5"),
             ("10.0.0.5:7000", "203.0.113.7", "", "", "203.0.113.7"),
             ("127.0.0.1:7000", "127.0.1.1", "", "", "127.0.1.1"),
             ("127.0.0.1:7000", "", "10.0.0.9", "", "127.0.0.1"),
-            (both, "::1 fd00::1", "", "", "fd00::1"),
-            (both, "127.0.1.1", "fe80::1 fd00::9", "", "fd00::9"),
-            (both, "10.0.0.1", "", "", "10.0.0.1"),
+            (dual_stack, "::1 fd00::1", "", "", "fd00::1"),
+            (dual_stack, "127.0.1.1", "fe80::1 fd00::9", "", "fd00::9"),
+            (dual_stack, "10.0.0.1", "", "", "10.0.0.1"),
             ("[fd00::5]:7000", "10.0.0.1", "", "", "fd00::5"),
             // What is as good as another stays, and only that.
-            (every, "10.0.0.1 10.0.0.2", "", "10.0.0.2", "10.0.0.2"),
-            (every, "10.0.0.1 10.0.0.2", "", "10.0.0.3", "10.0.0.1"),
-            (every, "", "10.0.0.9 10.1.0.9", "10.1.0.9", "10.1.0.9"),
-            (every, "", "127.0.0.1 10.0.0.9", "127.0.0.1", "10.0.0.9"),
+            (any_v4, "10.0.0.1 10.0.0.2", "", "10.0.0.2", "10.0.0.2"),
+            (any_v4, "10.0.0.1 10.0.0.2", "", "10.0.0.3", "10.0.0.1"),
+            (any_v4, "", "10.0.0.9 10.1.0.9", "10.1.0.9", "10.1.0.9"),
+            (any_v4, "", "127.0.0.1 10.0.0.9", "127.0.0.1", "10.0.0.9"),
         ];
-        for (listen, named, own, current, told) in table {
-            let case = format!("{listen}, named {named}, own {own}, current {current}");
-            assert_eq!(chosen(listen, named, own, current), told, "{case}");
+        for (listen, resolved, local, current, expected) in table {
+            let case = format!("{listen}, named {resolved}, own {local}, current {current}");
+            assert_eq!(chosen(listen, resolved, local, current), expected, "{case}");
         }
     }
 
     #[tokio::test]
-    async fn an_address_that_was_written_is_told_and_nobody_is_looked_for() {
-        let locator = Locator::new(addr("0.0.0.0:7000"), Some("127.0.0.1:7001".into()));
+    async fn a_literal_address_is_advertised_without_looking_up_peers() {
+        let locator = AdvertiseResolver::new(addr("0.0.0.0:7000"), Some("127.0.0.1:7001".into()));
         let found = locator.find(None, std::future::pending()).await;
         assert_eq!(found.unwrap(), addr("127.0.0.1:7001"));
     }
 
     #[tokio::test]
-    async fn a_name_on_loopback_is_told_only_while_all_others_are_there() {
-        let locator = Locator::new(addr("0.0.0.0:7000"), Some("localhost:7000".into()));
-        let others = async { vec![addr("127.0.0.1:7100")] };
-        let found = locator.find(None, others).await;
+    async fn loopback_is_advertised_only_while_all_peers_are_on_loopback() {
+        let locator = AdvertiseResolver::new(addr("0.0.0.0:7000"), Some("localhost:7000".into()));
+        let peers = async { vec![addr("127.0.0.1:7100")] };
+        let found = locator.find(None, peers).await;
         assert_eq!(found.unwrap(), addr("127.0.0.1:7000"));
     }
 }
